@@ -39,11 +39,11 @@ def mq(run_cli: Any, server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyP
     del sys.modules["chosen_shop"]
 
 
-def test_every_command_that_has_a_use_for_it_takes_it(run_cli: Any) -> None:
+def test_all_commands_but_demo_and_module_accept_echomq_app(run_cli: Any) -> None:
     assert [name for name in program.COMMANDS if "ECHOMQ_APP" not in run_cli(name, "-h").out] == ["demo", "module"]
 
 
-def test_the_server_and_the_prefix_are_the_apps(run_cli: Any, mq: Any, shop: Any) -> None:
+def test_app_option_selects_the_apps_server_and_prefix(run_cli: Any, mq: Any, shop: Any) -> None:
     foreign = shop.put()
     del sys.modules["chosen_shop"]  # what the import prints must stay out of the JSON
     assert [each["queue"] for each in run_cli("queues", "--app", APP, "--json").json["queues"]] == ["shop:mail"]
@@ -56,7 +56,7 @@ def test_the_server_and_the_prefix_are_the_apps(run_cli: Any, mq: Any, shop: Any
 
 
 @pytest.mark.usefixtures("mq")
-def test_the_environment_names_it_too(run_cli: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_echomq_app_variable_selects_the_app(run_cli: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ECHOMQ_APP", APP)
     monkeypatch.delenv("ECHOMQ_URL")
     assert [run_cli("send", *words).code for words in (["charge"], [APP, "charge"], [])] == [0, 0, 2]
@@ -66,7 +66,7 @@ def test_the_environment_names_it_too(run_cli: Any, monkeypatch: pytest.MonkeyPa
     assert "not the embedded server" in run_cli("server").err
 
 
-def test_two_servers_in_the_environment_are_refused(
+def test_echomq_app_and_echomq_url_with_different_servers_exit_2(
     run_cli: Any, mq: Any, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("ECHOMQ_APP", APP)
@@ -76,7 +76,7 @@ def test_two_servers_in_the_environment_are_refused(
     assert run_cli("jobs", "--remove", "--yes").lines == ["1 job removed"]
 
 
-def test_a_name_is_never_taken_for_a_longer_one(run_cli: Any, mq: Any, server: Server) -> None:
+def test_name_filter_is_not_expanded_to_a_qualified_job_name(run_cli: Any, mq: Any, server: Server) -> None:
     with EchoMQ(server.url, default_queue="shop:mail") as before_the_rename:
         before_the_rename.job(name="charge")(lambda: None).enqueue()
     remove = ("jobs", "--app", APP, "--name", "charge", "--remove", "--yes")
@@ -87,7 +87,7 @@ def test_a_name_is_never_taken_for_a_longer_one(run_cli: Any, mq: Any, server: S
 
 
 @pytest.mark.usefixtures("mq")
-def test_a_url_on_the_command_line_wins(run_cli: Any, start_server: Callable[..., Server]) -> None:
+def test_url_option_overrides_the_apps_server(run_cli: Any, start_server: Callable[..., Server]) -> None:
     assert run_cli("queues", "--app", APP, "--url", start_server().url, "--json").json["queues"] == []
 
 
@@ -103,6 +103,8 @@ def test_a_url_on_the_command_line_wins(run_cli: Any, start_server: Callable[...
         (("worker",), 2, "APP is missing"),
     ],
 )
-def test_what_is_refused(words: tuple[str, ...], code: int, error: str, run_cli: Any) -> None:
+def test_invalid_or_conflicting_app_options_exit_with_an_error(
+    words: tuple[str, ...], code: int, error: str, run_cli: Any
+) -> None:
     result = run_cli(*words)
     assert (result.code, error in result.err) == (code, True), result.err

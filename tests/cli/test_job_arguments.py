@@ -40,7 +40,7 @@ def test_a_decimal_keeps_its_digits(tmp_path, annotation, text, expected):
     assert repr(parsed(annotation, path)) == repr(expected)
 
 
-def test_a_file_may_be_indented_but_not_endless(tmp_path):
+def test_arg_file_allows_whitespace_padding_but_rejects_oversized_files(tmp_path):
     (path := tmp_path / "value.json").write_text("[1]".ljust(16_000))
     assert parsed(list[int], path) == [1]
     for too_large in (path, "/dev/zero"):

@@ -18,7 +18,7 @@ def beat(shop: Any, name: str, ago_ms: int = 0, **info: object) -> None:
     shop.raw.execute("ZADD", shop.keys.workers, shop.raw.now_ms() - ago_ms, name)
 
 
-def test_it_needs_a_live_worker_here_and_none_that_hangs(run_cli: Any, shop: Any) -> None:
+def test_health_here_needs_a_live_local_worker_and_no_hung_one(run_cli: Any, shop: Any) -> None:
     beat(shop, "far", host="elsewhere")
     assert run_cli("health", "--here").code == 3
     beat(shop, "live")
@@ -31,7 +31,9 @@ def test_it_needs_a_live_worker_here_and_none_that_hangs(run_cli: Any, shop: Any
     assert run_cli("health", "--here").code == 0
 
 
-def test_a_backlog_counts_only_against_an_idle_worker(run_cli: Any, shop: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backlog_fails_health_here_only_if_the_worker_is_idle(
+    run_cli: Any, shop: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("echomq.cli.local_health.SECOND_LOOK_S", 0)
     shop.wait_until_aged(shop.put())
     beat(shop, "w")
@@ -41,6 +43,6 @@ def test_a_backlog_counts_only_against_an_idle_worker(run_cli: Any, shop: Any, m
     assert run_cli("health", "--here", "--late", "0").code == 0
 
 
-def test_seconds_may_be_written_as_a_duration(run_cli: Any, shop: Any) -> None:
+def test_silence_option_accepts_a_duration_or_seconds(run_cli: Any, shop: Any) -> None:
     beat(shop, "w", 60_000)
     assert [run_cli("health", "--here", "--silence", span).code for span in ("30s", "4m", "240")] == [3, 0, 0]

@@ -65,7 +65,7 @@ def of_jobs(done: subprocess.CompletedProcess[str]) -> dict[str, dict[str, Any]]
 
 
 @pytest.mark.slow
-def test_json_is_an_object_a_line_with_the_facts_of_a_job(run: Run, queue: str) -> None:
+def test_json_format_logs_one_object_per_job_with_outcome_and_timings(run: Run, queue: str) -> None:
     done = run("--log-format", "json")
     assert done.returncode == 0
     lines = of_jobs(done)
@@ -83,14 +83,14 @@ def test_json_is_an_object_a_line_with_the_facts_of_a_job(run: Run, queue: str) 
 
 
 @pytest.mark.slow
-def test_json_is_for_the_lines_of_the_app_too(run: Run) -> None:
+def test_json_format_applies_to_the_apps_own_loggers(run: Run) -> None:
     lines = [json.loads(line) for line in run("--log-format", "json").stderr.splitlines()]
     (shop,) = [line for line in lines if line["logger"] == "shop"]
     assert (shop["message"], shop["order"], shop["level"]) == ("seen here", 7, "warning")
 
 
 @pytest.mark.slow
-def test_text_is_a_line_a_job_and_the_traceback_of_a_failure(run: Run) -> None:
+def test_text_format_logs_one_line_per_job_and_tracebacks_of_failures(run: Run) -> None:
     done = run()
     lines = done.stderr.splitlines()
     (good,) = [line for line in lines if " good " in line]
@@ -105,7 +105,7 @@ def test_text_is_a_line_a_job_and_the_traceback_of_a_failure(run: Run) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("argv", [("--log-format", "json"), ()])
-def test_arguments_are_logged_when_asked_for(run: Run, argv: tuple[str, ...]) -> None:
+def test_log_payloads_flag_logs_job_arguments(run: Run, argv: tuple[str, ...]) -> None:
     done = run("--log-payloads", *argv)
     assert done.stderr.count(SECRET) >= 3
     if argv:
@@ -113,7 +113,7 @@ def test_arguments_are_logged_when_asked_for(run: Run, argv: tuple[str, ...]) ->
 
 
 @pytest.mark.slow
-def test_a_level_above_leaves_lines_out(run: Run) -> None:
+def test_log_level_error_logs_only_the_failed_job(run: Run) -> None:
     done = run("--log-level", "error", "--log-format", "json")
     lines = [json.loads(line) for line in done.stderr.splitlines()]
     assert {line["job_name"] for line in lines if "job_name" in line} == {"bad"}
@@ -159,7 +159,7 @@ def record(**extra: Any) -> logging.LogRecord:
 
 
 @pytest.mark.parametrize("odd", [object(), float("nan"), "\udcff", {1: {2, 3}}, b"\xff", 10**400])
-def test_a_record_of_anything_is_one_line_of_json(odd: object) -> None:
+def test_json_formatter_writes_one_line_for_unserializable_extras(odd: object) -> None:
     line = JsonFormatter().format(record(odd=odd))
     assert "\n" not in line
     facts = json.loads(line)
@@ -176,7 +176,7 @@ class Mute:
 
 @pytest.mark.parametrize(("text", "args"), [("%d of redis://me:pw@h", ("x",)), ("%s %s", ("x",)), ("%s", (Mute(),))])
 @pytest.mark.parametrize("formatter", [JsonFormatter(), TextFormatter()])
-def test_a_record_that_cannot_be_put_together_is_a_line_nevertheless(
+def test_record_with_bad_format_arguments_is_still_logged_as_one_line(
     formatter: logging.Formatter, text: str, args: tuple[object, ...]
 ) -> None:
     made = logging.getLogger("x").makeRecord("x", logging.INFO, "f", 1, text, args, None, extra={"odd": Mute()})
@@ -213,7 +213,7 @@ def trouble():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("end", ["SystemExit('no settings')", "ValueError('no settings')"])
-def test_what_python_writes_itself_and_how_a_worker_fails_are_json_too(
+def test_warnings_uncaught_exceptions_and_startup_failures_are_logged_as_json(
     tmp_path: Path, server: Server, queue: str, end: str
 ) -> None:
     (tmp_path / "tasks.py").write_text(TROUBLE.format(url=server.url, queue=queue, end=end))
@@ -228,7 +228,7 @@ def test_what_python_writes_itself_and_how_a_worker_fails_are_json_too(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("form", ["text", "json", None])
-def test_no_password_is_in_what_python_writes_itself(
+def test_passwords_are_masked_in_warnings_and_uncaught_exceptions(
     tmp_path: Path, server: Server, queue: str, form: str | None
 ) -> None:
     url = f"valkey://me:{SECRET}@host:1"
@@ -249,7 +249,7 @@ def test_invalid_input_is_reported_in_json_too(tmp_path: Path) -> None:
     assert "nowhere" in json.loads(done.stderr)["message"]
 
 
-def test_an_exception_is_a_field() -> None:
+def test_formatters_include_the_traceback_of_an_exception() -> None:
     try:
         raise KeyError("redis://u:p@h")
     except KeyError:
@@ -276,7 +276,7 @@ def untouched() -> Iterator[logging.Logger]:
         logging.captureWarnings(False)
 
 
-def test_a_program_keeps_its_logging_unless_a_format_is_asked_for(untouched: logging.Logger) -> None:
+def test_existing_log_handlers_are_kept_unless_a_format_is_given(untouched: logging.Logger) -> None:
     own = logging.StreamHandler()
     untouched.handlers[:] = [own]  # pytest's own go away for this test
     configure(None)
@@ -291,7 +291,7 @@ def test_a_program_keeps_its_logging_unless_a_format_is_asked_for(untouched: log
     assert logging.getLogger("echomq").level == logging.INFO
 
 
-def test_the_project_s_info_is_shown_and_that_of_libraries_on_request(
+def test_info_logs_are_shown_for_project_code_and_opt_in_for_libraries(
     untouched: logging.Logger, capsys: pytest.CaptureFixture[str]
 ) -> None:
     untouched.handlers[:] = [logging.NullHandler()]
@@ -340,7 +340,7 @@ def test_configuring_logging_at_any_time_does_not_silence_the_worker(
     assert r"no table\x1b" in said
 
 
-def test_no_text_steers_the_terminal_or_passes_for_a_record() -> None:
+def test_log_text_cannot_inject_control_codes_or_fake_records() -> None:
     text = "é\x1b\r\0\x9b\u202e\n2026 INFO"
     made = logging.makeLogRecord({"msg": text, "traceback": text})
     assert TextFormatter().format(made).count(r"é\x1b\r\x00\x9b\u202e" + "\n  2026 INFO") == 2
@@ -350,7 +350,7 @@ def test_no_text_steers_the_terminal_or_passes_for_a_record() -> None:
     assert (str(failed).isprintable(), failed.error) == (True, "no\x1b")
 
 
-def test_times_are_utc_in_any_zone() -> None:
+def test_log_timestamps_are_utc_in_any_time_zone() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("TZ", "JST-9")
         time.tzset()

@@ -61,7 +61,7 @@ def fill(mq: EchoMQ, shop: Any) -> dict[str, str]:
 
 
 @pytest.mark.slow
-def test_the_same_filter_finds_the_same_jobs(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
+def test_api_cli_and_dashboard_find_the_same_jobs_for_a_filter(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
     ids = fill(mq, shop)
     in_acme = [each for each in ids if each.endswith("in lane")]
     cases: list[tuple[dict[str, str], list[str]]] = [
@@ -97,7 +97,7 @@ def test_the_same_filter_finds_the_same_jobs(mq: EchoMQ, shop: Any, run_cli: Any
     assert listed(page(mq, "jobs", failure=link, error="cause")) == {ids["dead in lane"]}
 
 
-def test_a_lane_alone_lets_the_terminal_remove_only_what_waits_in_it(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
+def test_remove_with_only_a_lane_filter_deletes_only_pending_jobs(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
     ids = fill(mq, shop)
     assert run_cli("jobs", "--lane", "acme", "--remove", "--yes", "--json").json["jobs"] == 1
     assert shop.row(ids["pending in lane"]) == {}
@@ -114,7 +114,7 @@ def test_a_lane_alone_lets_the_terminal_remove_only_what_waits_in_it(mq: EchoMQ,
         ({"rate": "2/1h"}, False, 2, 1),
     ],
 )
-def test_the_same_count_is_the_same_number(
+def test_api_cli_and_dashboard_report_the_same_counts(
     mq: EchoMQ, shop: Any, run_cli: Any, settings: Any, paused: bool, claimable: int, held: int
 ) -> None:
     fill(mq, shop)
@@ -149,7 +149,7 @@ def test_the_same_count_is_the_same_number(
     assert len(shop.run(jobs.claim_many(shop.queue, 10)).jobs) == claimable
 
 
-def test_an_unknown_name_in_a_lane_is_a_problem_of_its_queue(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
+def test_unknown_job_name_in_a_lane_is_reported_as_a_queue_problem(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
     job_id = shop.lane("acme", "new")
     shop.run(workers.beat(shop.queue, "w", json.dumps({"jobs": ["old"]})))
     info = mq.queue(shop.queue).info()
@@ -158,7 +158,7 @@ def test_an_unknown_name_in_a_lane_is_a_problem_of_its_queue(mq: EchoMQ, shop: A
     assert "No worker knows the name new" in page(mq, "")
 
 
-def test_a_limit_that_the_scripts_ignore_is_none_to_every_reader(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
+def test_invalid_stored_limits_are_reported_as_none_by_api_and_cli(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
     shop.put()
     shop.raw.execute("HSET", shop.keys.meta, "concurrency", -1, "max", 5, "period_ms", 2**50)
     info, settings = mq.queue(shop.queue).info(), run_cli("set", shop.queue, "--json").json["settings"]

@@ -70,7 +70,7 @@ def tour(url: str, run_cli: Any) -> str:
 
 
 @pytest.mark.slow
-def test_on_a_cluster(cluster: ClusterServers, run_cli: Any) -> None:
+def test_api_cli_and_dashboard_work_on_a_cluster(cluster: ClusterServers, run_cli: Any) -> None:
     for node in cluster.primaries:
         node.execute("CONFIG", "RESETSTAT")
     page = tour(cluster.url, run_cli)
@@ -82,14 +82,16 @@ def test_on_a_cluster(cluster: ClusterServers, run_cli: Any) -> None:
 
 
 @pytest.mark.slow
-def test_on_a_cluster_as_a_user_who_is_no_administrator(cluster: ClusterServers, run_cli: Any) -> None:
+def test_api_cli_and_dashboard_work_on_a_cluster_as_a_non_admin_user(cluster: ClusterServers, run_cli: Any) -> None:
     for node in cluster.nodes:
         node.execute("ACL", "SETUSER", "shop", *NO_ADMIN)
     assert "does not let this user run INFO" in tour(f"valkey://shop:pw@{cluster.nodes[-1].address}", run_cli)
 
 
 @pytest.mark.slow
-def test_on_a_server_without_the_commands_of_administrators(start_server: Callable[..., Server], run_cli: Any) -> None:
+def test_api_cli_and_dashboard_work_with_admin_commands_disabled(
+    start_server: Callable[..., Server], run_cli: Any
+) -> None:
     server = start_server(options=RENAMED, module=False)
     with within_limits(server):
         assert "does not let this user run INFO" in tour(server.url, run_cli)
@@ -97,7 +99,9 @@ def test_on_a_server_without_the_commands_of_administrators(start_server: Callab
 
 
 @pytest.mark.slow
-async def test_large_batches_flows_and_concurrency_make_no_long_command(start_server: Callable[..., Server]) -> None:
+async def test_large_batches_flows_and_concurrency_stay_within_command_size_limits(
+    start_server: Callable[..., Server],
+) -> None:
     server, everybody = start_server(module=False), asyncio.Barrier(4_200)
     async with EchoMQ(server.url) as mq:
 
@@ -116,7 +120,7 @@ async def test_large_batches_flows_and_concurrency_make_no_long_command(start_se
             assert await whole.result() == 2_100
 
 
-def test_unlisted_queues_are_found_on_every_primary(cluster: ClusterServers, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unindexed_queues_are_found_on_every_primary(cluster: ClusterServers, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(queue_index, "SMALL", 0)
     monkeypatch.setattr(queue_index, "_READER_PAGES", 1)
 
@@ -143,7 +147,7 @@ def test_the_audit_finds_children_on_other_primaries(cluster: ClusterServers, ru
     assert "waits for 2 children, and 1 of them exist" in run_cli("audit", home, "--url", cluster.url).out
 
 
-def test_a_test_on_a_cluster_sees_all_its_queues_and_leaves_none(cluster: ClusterServers) -> None:
+def test_testing_mode_on_a_cluster_sees_all_queues_and_leaves_no_keys(cluster: ClusterServers) -> None:
     mq = shop.app(cluster.url)
     with mq.testing(cluster.url):
         for queue in QUEUES:

@@ -41,7 +41,7 @@ def error_of(result: Any, code: int) -> dict[str, Any]:
     return document
 
 
-def test_every_command_that_knows_json_is_tried_here(run_cli: Any) -> None:
+def test_argument_table_covers_every_command_with_a_json_flag(run_cli: Any) -> None:
     assert {
         name
         for name in (*program.COMMANDS, "stats", "running", "dead", "drain")
@@ -50,7 +50,7 @@ def test_every_command_that_knows_json_is_tried_here(run_cli: Any) -> None:
 
 
 @pytest.mark.parametrize("command", [name for name in ARGUMENTS if name not in ("demo", "cron")])
-def test_a_server_out_of_reach_is_reported_in_json(command: str, run_cli: Any) -> None:
+def test_unreachable_server_is_reported_in_json(command: str, run_cli: Any) -> None:
     reply = error_of(run_cli(command, *ARGUMENTS[command], "--json"), 1)
     assert reply["kind"] == "ConnectError"
     assert "nowhere" in reply["error"]
@@ -64,7 +64,7 @@ def test_a_wrong_command_line_is_reported_in_json(command: str, wrong: tuple[str
     error_of(run_cli(command, *ARGUMENTS[command], *wrong, "--json"), 2)
 
 
-def test_a_demo_of_nothing_is_reported_in_json(run_cli: Any) -> None:
+def test_missing_demo_folder_is_reported_in_json(run_cli: Any) -> None:
     assert "/nowhere" in error_of(run_cli("demo", "/nowhere", "--json"), 2)["error"]
 
 
@@ -92,7 +92,9 @@ def test_a_queue_that_does_not_exist_is_reported_in_json(command: str, run_cli: 
         ("dead", "--retry"),
     ],
 )
-def test_a_machine_is_asked_nothing_and_has_to_say_yes(argv: tuple[str, ...], run_cli: Any, shop: Any) -> None:
+def test_destructive_commands_with_json_require_yes_instead_of_prompting(
+    argv: tuple[str, ...], run_cli: Any, shop: Any
+) -> None:
     shop.put()
     shop.later()
     shop.lane("acme")
@@ -114,7 +116,7 @@ def cancel_a_job(shop: Any) -> Any:
     return admin.cancel_job(shop.queue, shop.put())
 
 
-def test_help_and_success_are_as_ever(run_cli: Any, shop: Any) -> None:
+def test_json_flag_keeps_help_as_text_and_prints_results_as_json(run_cli: Any, shop: Any) -> None:
     shop.put()
     result = run_cli("drain", "--json", "--help")
     assert (result.code, "Examples:" in result.out) == (0, True)

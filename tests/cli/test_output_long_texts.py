@@ -7,7 +7,7 @@ from typing import Any
 from support.long_texts import LONG, store_long_texts
 
 
-def test_the_terminal_prints_little_of_them_unless_asked(run_cli: Any, shop: Any) -> None:
+def test_long_stored_texts_are_truncated_unless_payload_is_requested(run_cli: Any, shop: Any) -> None:
     job_id = store_long_texts(shop.run, shop.queue)
     for command in ("jobs", "lanes", "schedules", "queues", "stats", "health", "job"):
         for form in ((), ("--json",)):

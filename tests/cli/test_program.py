@@ -26,7 +26,7 @@ def alone(run_cli: Any, monkeypatch: pytest.MonkeyPatch) -> Any:
 
 
 @pytest.mark.parametrize("command", [*((name, "mail") for name in ONE), *((name,) for name in ANY), ("job", JOB)])
-def test_an_unknown_wire_version(command: tuple[str, ...], alone: Any) -> None:
+def test_unknown_wire_version_exits_2_without_connecting(command: tuple[str, ...], alone: Any) -> None:
     result = alone(*command, "--wire", "7")
     assert (result.code, result.out) == (2, "")
     assert result.err.startswith("echomq: --wire 7: 4 (scripts), 6 (native commands) or auto is allowed")
@@ -36,7 +36,7 @@ def test_an_unknown_wire_version(command: tuple[str, ...], alone: Any) -> None:
     "command", [*((name,) for name in ONE), ("stats",), ("workers",), ("health", "mail"), ("job", JOB, "--queue")]
 )
 @pytest.mark.parametrize("name", ["two words", "", "br{aces}"])
-def test_a_name_that_no_queue_can_have(command: tuple[str, ...], name: str, alone: Any) -> None:
+def test_invalid_queue_name_exits_2_without_connecting(command: tuple[str, ...], name: str, alone: Any) -> None:
     result = alone(*command, name)
     assert (result.code, result.out) == (2, "")
     assert result.err.startswith("echomq: queue name ")
@@ -65,7 +65,7 @@ def test_a_name_that_no_queue_can_have(command: tuple[str, ...], name: str, alon
     ],
     ids=" ".join,
 )
-def test_an_option_that_is_wrong(argv: tuple[str, ...], alone: Any) -> None:
+def test_invalid_option_exits_2_without_connecting(argv: tuple[str, ...], alone: Any) -> None:
     result = alone(*argv)
     assert result.code == 2
     assert len(result.err.splitlines()) == 1

@@ -71,13 +71,13 @@ def parse(argv: list[str]) -> None:
         assert name is not None
 
 
-def test_the_program_is_walked_to_its_ends() -> None:
+def test_command_walk_finds_every_command_and_subcommand() -> None:
     assert [path for path in PATHS if len(path) == 1] == [(name,) for name in program.COMMANDS]
     assert ("module", "path") in PATHS
 
 
 @pytest.mark.parametrize("path", PATHS, ids=lambda path: " ".join(("echomq", *path)))
-def test_each_help_has_examples_that_the_program_takes(path: tuple[str, ...]) -> None:
+def test_every_help_page_has_examples_that_parse(path: tuple[str, ...]) -> None:
     lines = examples(helped(*path))
     taken = [call for line in lines for call in calls(line)]
     assert any(tuple(call[: len(path)]) == path for call in taken)
@@ -89,7 +89,7 @@ def test_each_help_has_examples_that_the_program_takes(path: tuple[str, ...]) ->
 @pytest.mark.parametrize(
     "path", [path for path in PATHS if path != ("module",)], ids=lambda path: " ".join(("echomq", *path))
 )
-def test_each_help_says_its_exit_codes(path: tuple[str, ...]) -> None:
+def test_every_help_page_lists_its_exit_codes(path: tuple[str, ...]) -> None:
     _, _, codes = helped(*path).partition("Exit codes:")
     for code in ("0", "1", "2")[:: 2 if path == ("module", "path") else 1]:
         assert re.search(rf"\b{code}\s", codes.partition("Examples:")[0])
@@ -99,20 +99,20 @@ def test_each_help_says_its_exit_codes(path: tuple[str, ...]) -> None:
     "line",
     ["echomq jobs mail --stat dead", "echomq jbs mail", "echomq module file", "echomq pause", "echomq stats --watch x"],
 )
-def test_an_example_that_the_program_does_not_take_is_seen(line: str) -> None:
+def test_example_checker_rejects_invalid_command_lines(line: str) -> None:
     (call,) = calls(f"true | {line} >> file  # or so")
     with pytest.raises(Exception, match=r"No such|Missing|Invalid|whole|seconds|number"):
         parse(call)
 
 
-def test_the_program_lists_each_command_with_a_whole_sentence() -> None:
+def test_main_help_describes_each_command_with_a_complete_sentence() -> None:
     listed = dict(re.findall(r"^  (\w+)  +(.+)$", helped().partition("\nRun:")[2], re.MULTILINE))
     assert list(listed) == list(program.COMMANDS)
     assert [name for name, says in listed.items() if not says.endswith(".") or says.endswith("...")] == []
 
 
 @pytest.mark.parametrize("path", PATHS, ids=lambda path: " ".join(("echomq", *path)))
-def test_no_help_shows_a_double(path: tuple[str, ...]) -> None:
+def test_help_pages_do_not_mention_hidden_aliases(path: tuple[str, ...]) -> None:
     doubles = r"echomq (stats|running|dead|drain|repeats)\b|--(promote|purge|drain|older-than|in)\b|state failing"
     doubles += {"lanes": "", "schedules": "|--cancel|--limit", "jobs": "|--after|--limit"}.get(
         "".join(path), "|--limit"
@@ -120,6 +120,6 @@ def test_no_help_shows_a_double(path: tuple[str, ...]) -> None:
     assert re.search(doubles, " ".join(helped(*path).split())) is None
 
 
-def test_the_commands_are_listed_in_groups_and_the_doubles_are_not() -> None:
+def test_main_help_groups_the_commands_and_omits_aliases() -> None:
     assert re.findall(r"^(\w.*):$", helped(), re.MULTILINE)[1:3] == ["Run", "Look"]
     assert not {"stats", "running", "dead", "drain", "repeats"} & set(program.COMMANDS)

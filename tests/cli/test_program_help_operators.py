@@ -17,7 +17,7 @@ COMMANDS += ["pause", "resume", "drain", "obliterate", "set", "running", "failur
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_the_help_has_examples_of_options_that_exist(command: str, run_cli: Any) -> None:
+def test_help_examples_use_only_existing_options(command: str, run_cli: Any) -> None:
     result = run_cli(command, "--help")
     assert result.code == 0
     _, _, rest = result.out.partition("Examples:")
@@ -30,7 +30,9 @@ def test_the_help_has_examples_of_options_that_exist(command: str, run_cli: Any)
         assert option in options
 
 
-def test_each_takes_the_wire(run_cli: Any, start_server: Callable[..., Server]) -> None:
+def test_wire_option_accepts_4_6_or_auto_and_6_needs_the_module(
+    run_cli: Any, start_server: Callable[..., Server]
+) -> None:
     native, bare = start_server(module=True), start_server(module=False)
     for server, wire, code in (
         (native, "6", 0),
@@ -47,7 +49,7 @@ def test_each_takes_the_wire(run_cli: Any, start_server: Callable[..., Server]) 
     )
 
 
-def test_the_program_lists_them_with_a_whole_sentence(run_cli: Any) -> None:
+def test_main_help_lists_operator_commands_with_untruncated_summaries(run_cli: Any) -> None:
     listed = dict(re.findall(r"^  (\w+)  +(.+)$", run_cli("--help").out.partition("\nRun:")[2], re.MULTILINE))
     assert set(COMMANDS) - set(listed) == {"stats", "running", "dead", "drain"}
     assert [name for name in listed if listed[name].endswith("...")] == []
@@ -55,6 +57,6 @@ def test_the_program_lists_them_with_a_whole_sentence(run_cli: Any) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("module", ["echomq", "echomq.cli"])
-def test_the_program_is_a_module_too(module: str) -> None:
+def test_cli_runs_with_python_dash_m(module: str) -> None:
     done = python("-m", module, "--version")
     assert done.stdout == f"echomq {echomq.__version__}\n"

@@ -35,7 +35,7 @@ large = pytest.mark.leaves_unsound("keys of other programs")
 
 
 @large
-async def test_every_way_to_make_a_queue_lists_it_at_once(server: Server, shop: Any) -> None:
+async def test_every_way_of_creating_a_queue_adds_it_to_the_index(server: Server, shop: Any) -> None:
     shop.run(jobs.enqueue("plain", mint(), b"x"))
     grow(shop.raw)
     shop.conn.admit("direct", mint(), b"x")
@@ -50,7 +50,7 @@ async def test_every_way_to_make_a_queue_lists_it_at_once(server: Server, shop: 
     assert shop.calls()["scan"] <= 5
 
 
-def test_a_connection_lists_a_queue_once(shop: Any) -> None:
+def test_connection_indexes_a_queue_only_once(shop: Any) -> None:
     shop.forget_calls()
     for _ in range(3):
         shop.put()
@@ -59,7 +59,7 @@ def test_a_connection_lists_a_queue_once(shop: Any) -> None:
 
 
 @large
-def test_old_data_is_found_at_once_and_an_older_senders_queues_in_steps(run_cli: Any, shop: Any) -> None:
+def test_unindexed_queues_are_found_by_a_full_scan_first_then_incrementally(run_cli: Any, shop: Any) -> None:
     for n in range(20):
         send_as_older_client(shop.raw, f"old{n}")
     grow(shop.raw)
@@ -78,7 +78,9 @@ def test_old_data_is_found_at_once_and_an_older_senders_queues_in_steps(run_cli:
 
 
 @large
-async def test_a_worker_keeps_the_scan_going(server: Server, shop: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_worker_completes_the_queue_index_scan_in_the_background(
+    server: Server, shop: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("echomq.app.worker.queue_scan.INTERVAL_MS", 10)
     send_as_older_client(shop.raw, "old")
     grow(shop.raw)
@@ -98,7 +100,7 @@ async def test_a_worker_keeps_the_scan_going(server: Server, shop: Any, monkeypa
     assert {b"a", b"b", b"old"} <= set(shop.raw.execute("HKEYS", INDEX))
 
 
-def test_a_queue_that_is_gone_is_hidden_at_once_and_forgotten_later(shop: Any) -> None:
+def test_deleted_queue_is_hidden_at_once_and_removed_from_the_index_later(shop: Any) -> None:
     shop.run(admin.pause_queue(shop.queue))
     shop.run(admin.obliterate(shop.queue))
     shop.raw.execute("HSET", INDEX, "long-gone", "1000 meta")
@@ -136,7 +138,7 @@ def test_queues_are_found_where_the_index_cannot_be_written(
 
 
 @pytest.mark.slow
-def test_very_many_lanes_are_sampled_unless_asked_otherwise(run_cli: Any, shop: Any) -> None:
+def test_lane_counts_are_sampled_for_many_lanes_unless_exact_is_given(run_cli: Any, shop: Any) -> None:
     groups = [lanes.lane_id(str(n)) for n in range(1_100)]
     shop.run(lanes.limit(shop.queue, groups[0], 1))
     shop.run(lanes.pause(shop.queue, groups[1]))
@@ -167,7 +169,7 @@ def test_the_only_job_among_very_many_paused_lanes_is_counted(
 
 
 @pytest.mark.leaves_unsound("a flow that is still being added")
-def test_a_queue_with_nothing_but_an_accepted_flow_exists(shop: Any) -> None:
+def test_queue_with_only_a_partly_added_flow_exists(shop: Any) -> None:
     children = tuple(flows.Node(shop.queue, mint(), b"") for _ in range(1_000))
     steps: Any = flows.add(flows.Node(shop.queue, mint(), b"", children=children))
     reply = None

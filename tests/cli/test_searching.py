@@ -45,7 +45,7 @@ def test_a_completed_job_is_found_and_sent_again(run_cli: Any, cli_server: Serve
     assert run_cli("set", shop.queue, "--keep-completed", "3", "--json").json["settings"]["keep_completed"] == 3
 
 
-def test_what_died_last_night_is_retried_by_one_command(run_cli: Any, shop: Any) -> None:
+def test_since_and_until_select_dead_jobs_to_list_and_retry(run_cli: Any, shop: Any) -> None:
     before, night, after = (shop.dead() for _ in range(3))
     for job_id, hours in ((before, 30), (night, 8)):
         shop.raw.execute("HSET", shop.keys.job(job_id), "died_ms", shop.raw.now_ms() - hours * HOUR_MS)
@@ -59,7 +59,7 @@ def test_what_died_last_night_is_retried_by_one_command(run_cli: Any, shop: Any)
 
 
 @pytest.mark.slow
-def test_a_search_goes_on_to_the_end_and_tells_a_terminal_how_far_it_is(
+def test_search_scans_all_jobs_and_shows_progress_on_a_terminal(
     run_cli: Any, cli_server: Server, shop: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     needle = shop.dead("needle")

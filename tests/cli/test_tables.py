@@ -15,7 +15,7 @@ from support import shop as made_up
 from support.servers import Server
 
 
-def test_what_finds_no_room_stands_below_its_row() -> None:
+def test_columns_that_do_not_fit_are_printed_below_their_row() -> None:
     rows = [["a", "12", "-", "x" * 12, "the mail server is down", "k"], ["b", "3", "0", "y" * 12, "-", "l"]]
     assert fitted(("id", ">n", "empty", "host", "error", "z"), rows, 20, spare=("host",)) == [
         "ID   N  EMPTY  Z",
@@ -28,7 +28,7 @@ def test_what_finds_no_room_stands_below_its_row() -> None:
 
 @pytest.mark.slow
 @given(st.lists(st.lists(st.text("a漢 ", max_size=100), min_size=3, max_size=3), min_size=1, max_size=3))
-def test_any_cells_fit_and_none_is_cut(rows: list[list[str]]) -> None:
+def test_table_fits_the_width_without_truncating_any_cell(rows: list[list[str]]) -> None:
     lines = fitted(("x", ">y", "z"), rows, 40, ())
     assert max(map(cell_len, lines)) <= 40
     shown, held = Counter("".join(lines)), Counter("".join(cell for row in rows for cell in row))
@@ -36,7 +36,7 @@ def test_any_cells_fit_and_none_is_cut(rows: list[list[str]]) -> None:
 
 
 @pytest.mark.slow
-def test_every_table_of_the_shop_fits_80_columns(run_cli: Any, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_cli_table_fits_80_columns(run_cli: Any, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     commands = ["queues", "queues --watch 1 --times 1", "failures", "history", "history --name shop.charge", "workers"]
     commands += ["lanes", "lanes imports", "schedules", "schedules mail --payload", "jobs", "jobs --payload"]
     commands += [f"jobs --state {each}" for each in ("active", "retrying", "dead", "awaiting_children", "completed")]

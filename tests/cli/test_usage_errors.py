@@ -35,7 +35,7 @@ WRONG = [
 
 
 @pytest.mark.parametrize(("argv", "message"), WRONG, ids=lambda each: " ".join(each) if isinstance(each, tuple) else "")
-def test_a_wrong_command_line_is_one_line(argv: tuple[str, ...], message: str, run_cli: Any) -> None:
+def test_usage_error_exits_2_with_one_line(argv: tuple[str, ...], message: str, run_cli: Any) -> None:
     done = run_cli(*argv)
     assert (done.code, done.out) == (2, "")
     assert len(done.err.splitlines()) == 1
@@ -43,7 +43,7 @@ def test_a_wrong_command_line_is_one_line(argv: tuple[str, ...], message: str, r
 
 
 @pytest.mark.parametrize("argv", [argv for argv, _ in WRONG if argv[0] in ("jobs", "dead", "stats", "queues")])
-def test_json_reports_the_same(argv: tuple[str, ...], run_cli: Any) -> None:
+def test_json_flag_reports_the_same_usage_error_as_text(argv: tuple[str, ...], run_cli: Any) -> None:
     reply = run_cli(argv[0], "--json", *argv[1:])
     assert reply.code == 2
     assert reply.err == f"echomq: {json.loads(reply.out)['error']}\n"
@@ -51,7 +51,7 @@ def test_json_reports_the_same(argv: tuple[str, ...], run_cli: Any) -> None:
 
 
 @pytest.mark.parametrize("argv", [(), ("module",)])
-def test_nothing_at_all_is_answered_by_the_help(argv: tuple[str, ...], run_cli: Any) -> None:
+def test_missing_command_prints_help_and_exits_2(argv: tuple[str, ...], run_cli: Any) -> None:
     done = run_cli(*argv)
     assert (done.code, done.out) == (2, "")
     assert "Examples:" in done.err

@@ -29,7 +29,7 @@ LINES = (
 @pytest.mark.parametrize(
     "rest", [":sesame@{}", "sesame@{}", "ada:open/'=sesame\\@@{}", "ada:open sesame@{}", "{}?password=sesame"]
 )
-def test_no_command_prints_it(run_cli: Any, rest: str) -> None:
+def test_misplaced_url_password_is_never_printed(run_cli: Any, rest: str) -> None:
     url = "redis://" + rest.format("127.0.0.1:1/0")
     for line in LINES:
         for more in ((), ("--json",)):
@@ -38,5 +38,5 @@ def test_no_command_prints_it(run_cli: Any, rest: str) -> None:
             assert "sesame" not in result.out + result.err, line
 
 
-def test_nor_does_a_message_that_repeats_a_filter(run_cli: Any) -> None:
+def test_url_password_is_masked_in_an_echoed_filter(run_cli: Any) -> None:
     assert "redis://***@127.0.0.1:1" in run_cli("history", "--name", "redis://:sesame@127.0.0.1:1").out

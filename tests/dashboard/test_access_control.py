@@ -43,7 +43,7 @@ def links(reply) -> set[str]:
 
 
 @pytest.mark.parametrize(("access", "get", "post"), [(None, 403, 403), ("read", 200, 403), ("write", 200, 303)])
-def test_allow_decides_who_reads_and_who_writes(mounted, mq, access, get, post):
+def test_allow_callback_decides_read_and_write_access(mounted, mq, access, get, post):
     ask = mounted(lambda visitor: access)
     replies = [ask(), ask("/static/dash.css"), ask(**pausing("mail"))]
     assert [each.status for each in replies] == [get, get, post]
@@ -54,7 +54,7 @@ def test_allow_decides_who_reads_and_who_writes(mounted, mq, access, get, post):
     assert replies[0].headers["cache-control"] == "no-store"
 
 
-def test_allow_may_be_async_and_sees_each_visitor(mounted):
+def test_allow_callback_may_be_async_and_receives_the_visitor(mounted):
     async def may(visitor):
         return "read" if (visitor.headers.get("x-ROLE"), visitor.address) == ("staff", "127.0.0.1") else None
 
@@ -62,12 +62,12 @@ def test_allow_may_be_async_and_sees_each_visitor(mounted):
     assert [ask(headers={"X-Role": "staff"}).status, ask().status] == [200, 403]
 
 
-def test_an_unknown_answer_lets_nobody_in(mounted):
+def test_invalid_allow_return_value_raises_invalid_input_error(mounted):
     with pytest.raises(InvalidInputError, match="allow must return 'write', 'read' or None, not True"):
         mounted(lambda visitor: True)()
 
 
-def test_bad_options_are_refused_at_once(mounted):
+def test_invalid_options_raise_when_the_dashboard_is_created(mounted):
     for name, value in [
         ("allow", "write"),
         ("mask", ["card"]),
@@ -80,12 +80,12 @@ def test_bad_options_are_refused_at_once(mounted):
 
 
 @pytest.mark.parametrize("make", [dashboard, dashboard_wsgi])
-def test_allow_has_no_default(make, mq):
+def test_allow_argument_is_required(make, mq):
     with pytest.raises(TypeError, match="allow"):
         make(mq)
 
 
-def test_another_site_can_link_to_a_page_but_change_nothing(mounted, mq):
+def test_cross_site_get_is_allowed_but_post_is_refused(mounted, mq):
     ask = mounted()
     foreign = [{"Sec-Fetch-Site": site} for site in ("cross-site", "same-site")]
     foreign += [{"Origin": origin} for origin in ("null", "", "http://localhost:81", "http://localhost.example")]
@@ -94,7 +94,7 @@ def test_another_site_can_link_to_a_page_but_change_nothing(mounted, mq):
     assert not paused(mq)
 
 
-def test_its_own_pages_can_change_things_also_behind_a_proxy(mounted):
+def test_same_origin_post_is_allowed_also_behind_a_proxy(mounted):
     for headers in (
         {"Origin": "http://localhost"},
         {"Origin": "https://shop.example", "Sec-Fetch-Site": "same-origin"},
@@ -103,7 +103,7 @@ def test_its_own_pages_can_change_things_also_behind_a_proxy(mounted):
         assert mounted()(**pausing("mail"), headers=headers).status == 303, headers
 
 
-def test_hosts_names_all_that_it_answers_to(mounted):
+def test_hosts_option_refuses_unlisted_host_headers(mounted):
     ask = mounted(hosts=["Shop.example", "[::1]"])
     expected = {
         "shop.example:8000": 200,
@@ -116,7 +116,7 @@ def test_hosts_names_all_that_it_answers_to(mounted):
     assert {host: ask(headers={"Host": host}).status for host in expected} == expected
 
 
-def test_only_a_whole_post_changes_anything(mounted, mq):
+def test_get_put_and_truncated_or_oversized_post_change_nothing(mounted, mq):
     ask, request = mounted(), pausing("mail")
     ask(**request | {"method": "GET"})
     ask(**request, cut=True)
@@ -125,7 +125,7 @@ def test_only_a_whole_post_changes_anything(mounted, mq):
     assert not paused(mq)
 
 
-def test_head_has_no_body(mounted):
+def test_head_response_has_no_body(mounted):
     reply = mounted()(method="HEAD")
     assert (reply.status, reply.body) == (200, b"")
 
@@ -154,7 +154,7 @@ def test_an_asgi_path_may_have_any_part_of_the_prefix(mq, path):
 
 
 @pytest.mark.parametrize(("prefix", "left_on"), [("/ops/q", ""), ("/ops/q/", "/ops/q"), ("/jobs", "")])
-def test_a_mount_that_does_not_tell_its_prefix_is_given_one(mounted, prefix, left_on):
+def test_prefix_option_works_with_mounts_that_do_not_pass_their_prefix(mounted, prefix, left_on):
     ask = mounted(prefix=prefix)
     reply = ask(f"{left_on}/jobs/")
     assert b"<title>Jobs" in reply.body
@@ -163,12 +163,12 @@ def test_a_mount_that_does_not_tell_its_prefix_is_given_one(mounted, prefix, lef
 
 
 @pytest.mark.parametrize("prefix", ["queue", "//a.example", "/q?x", 1])
-def test_a_prefix_is_a_path(mounted, prefix):
+def test_prefix_that_is_not_a_path_raises_invalid_input_error(mounted, prefix):
     with pytest.raises(InvalidInputError, match="prefix must be the path"):
         mounted(prefix=prefix)
 
 
-def test_a_chunked_form_is_read_only_if_the_web_server_finds_its_end(mq):
+def test_chunked_form_is_accepted_only_with_wsgi_input_terminated(mq):
     pages = dashboard_wsgi(mq, allow=anybody)
 
     def chunked(terminated, **more):
@@ -182,19 +182,19 @@ def test_a_chunked_form_is_read_only_if_the_web_server_finds_its_end(mq):
 
 
 @pytest.mark.parametrize("field", ["text=", "text=+", "error=", "queue=+", "name=", "lane=", "state=", "job="])
-def test_an_empty_filter_changes_nothing(mounted, mq, field):
+def test_remove_with_a_blank_filter_returns_400_and_changes_nothing(mounted, mq, field):
     assert mounted()("/act", method="POST", body=f"do=remove&count=1&{field}".encode()).status == 400
     assert mq.inspect.jobs().count() == 1
 
 
 @pytest.mark.parametrize("blank", [{"text": ""}, {"error": " "}, {"name": ""}])
-def test_an_empty_filter_changes_nothing_in_python_either(mq, blank):
+def test_inspect_remove_with_a_blank_filter_raises_invalid_input_error(mq, blank):
     with pytest.raises(InvalidInputError, match="is empty"):
         mq.inspect.jobs(**blank).remove()
     assert mq.inspect.jobs().count() == 1
 
 
-def test_asgi_takes_lifespan_events_and_no_websocket(mq):
+def test_asgi_app_handles_lifespan_events_and_closes_websockets(mq):
     app = dashboard(mq, allow=anybody)
     sent = exchange(app, {"type": "lifespan"}, {"type": "lifespan.startup"}, {"type": "lifespan.shutdown"})
     assert [each["type"] for each in sent] == ["lifespan.startup.complete", "lifespan.shutdown.complete"]
@@ -208,7 +208,7 @@ def test_the_log_names_the_user_of_the_host_application(mq, caplog, user):
     assert "ada at 127.0.0.1" in caplog.text
 
 
-def test_static_files_are_small_and_sent_once(mounted):
+def test_static_files_are_small_gzipped_and_cached_by_etag(mounted):
     ask, total = mounted(), 0
     for file in files("echomq.dashboard").joinpath("static").iterdir():
         if not file.name.endswith(".txt"):

@@ -34,7 +34,7 @@ def form(mq):
     return show(mq, "schedule-info?name=sales").press("Backfill")
 
 
-def test_the_slots_are_counted_confirmed_sent_and_logged(mq, slots, caplog):
+def test_backfill_form_confirms_the_count_then_sends_and_logs_the_jobs(mq, slots, caplog):
     assert "Times are in Asia/Tokyo" in form(mq).text
     asked = form(mq).press("Count the slots", **MARCH, at_once=["2"])
     assert ("Send 3 jobs of sales?" in asked.text, "backfill:sales" in asked.text) == (True, True)
@@ -62,7 +62,7 @@ def test_the_slots_are_counted_confirmed_sent_and_logged(mq, slots, caplog):
         ({"at_once": ["few"]}, "whole number"),
     ],
 )
-def test_a_mistake_brings_the_form_back_as_it_was_filled_in(mq, typed, cause):
+def test_invalid_input_redisplays_the_form_with_its_values(mq, typed, cause):
     page = form(mq).press("Count the slots", **MARCH | typed)
     assert (page.status, cause in page.text, "<b>soon" in page.source) == (400, True, False)
     assert 'value="2025-03-0' in page.source
@@ -70,7 +70,7 @@ def test_a_mistake_brings_the_form_back_as_it_was_filled_in(mq, typed, cause):
 
 
 @pytest.mark.usefixtures("slots")
-def test_it_is_not_offered_to_readers_or_without_fixed_slots(mq, queue):
+def test_backfill_is_unavailable_to_read_only_users_and_after_end_schedules(mq, queue):
     assert "Backfill" not in Seen(Site(mq), "/q/schedule-info?name=sales", may_write=False).text
     for path in ("ask", "act"):
         url = f"/q/{path}?do=backfill-schedule&queue={queue}&name=sales"

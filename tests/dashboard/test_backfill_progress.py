@@ -42,7 +42,7 @@ def backfilled(mq, text="", **options):
 
 
 @pytest.mark.parametrize("options", [{}, {"lane": "acme", "lane_limit": 1}], ids=["own lane", "shared lane"])
-def test_the_page_counts_the_slots_and_links_to_the_failed_ones(mq, options):
+def test_schedule_page_counts_remaining_runs_and_links_to_failed_ones(mq, options):
     jobs, page = backfilled(mq, **options), show(mq, PAGE)
     for said in ("23 slots left, 0 running", "2 failed", "2025-03-07 06:00", "2025-03-03 06:00", "OSError: <b>busy"):
         assert said in page.text
@@ -51,14 +51,14 @@ def test_the_page_counts_the_slots_and_links_to_the_failed_ones(mq, options):
     assert "slots left" not in show(mq, PAGE).text
 
 
-def test_it_says_when_it_has_not_seen_every_job(mq, monkeypatch):
+def test_progress_is_shown_as_a_lower_bound_when_the_scan_is_incomplete(mq, monkeypatch):
     monkeypatch.setattr(backfill_progress, "_MAX_SCANNED", 1)
     backfilled(mq)
     assert "At least 23 slots left" in show(mq, PAGE).text
 
 
 @pytest.mark.parametrize("text", ['a,"slot_ms":1}', "long" * 2_000], ids=["short", "cut in lists"])
-def test_lists_show_the_slot(mq, server, text, capsys):
+def test_job_listings_show_each_runs_scheduled_time(mq, server, text, capsys):
     jobs = backfilled(mq, text)
     assert [job.slot.day for job in mq.inspect.jobs(state="dead")] == [5, 3]
     assert jobs[2].info().slot == datetime(2025, 3, 3, 6, tzinfo=UTC)

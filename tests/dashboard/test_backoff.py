@@ -25,7 +25,7 @@ def by_table(attempts: int) -> int:
         (4, by_table, "Its backoff function raises IndexError"),
     ],
 )
-def test_a_jobs_own_policy_is_shown(server, attempts, backoff, says):
+def test_backoff_page_shows_the_jobs_retry_policy(server, attempts, backoff, says):
     with EchoMQ(server.url) as mq:
 
         @mq.job(name="call", max_attempts=attempts, backoff=backoff)

@@ -75,7 +75,7 @@ async def test_every_page_is_accessible_and_fits_a_phone(lively):
     assert not wrong, "\n".join(wrong)
 
 
-async def test_every_action_works_by_keyboard_and_without_a_script(lively):
+async def test_actions_work_by_keyboard_and_without_javascript(lively):
     mq, url = lively
     async with browsing(url, java_script_enabled=False) as page:
 
@@ -127,7 +127,7 @@ async def test_every_action_works_by_keyboard_and_without_a_script(lively):
         await press("Run now", says="Made 1 job due now")
 
 
-async def test_a_lanes_limits_are_changed(server_url):
+async def test_lane_rate_limit_and_pause_can_be_changed_on_the_lanes_page(server_url):
     name, wrong = '<b>"o\'hara"</b>', []
     with EchoMQ(server_url) as mq, serving(dashboard_wsgi(mq, allow=lambda _: "write")) as url:
         await mq.job(lane_by="url", lane_limit=2, lane_rate="10/s")(shop.notify).aenqueue(name)
@@ -155,7 +155,7 @@ async def test_a_lanes_limits_are_changed(server_url):
     assert not wrong, "\n".join(wrong)
 
 
-async def test_a_refresh_keeps_focus_and_what_was_typed(empty):
+async def test_auto_refresh_keeps_focus_and_typed_text(empty):
     mq, url = empty
     notify = mq.job(name="notify")(shop.notify)
     first = await notify.aenqueue("first")
@@ -170,7 +170,7 @@ async def test_a_refresh_keeps_focus_and_what_was_typed(empty):
         await expect(page.get_by_label("Text, or")).to_have_value("half a wo")
 
 
-async def test_the_clock_is_pulled_by_keys_mouse_and_finger(empty):
+async def test_time_slider_responds_to_keyboard_mouse_and_touch(empty):
     mq, url = empty
 
     @mq.job(name="<b>call</b>", backoff=Fixed(1_200_000))
@@ -237,7 +237,7 @@ async def test_the_clock_is_pulled_by_keys_mouse_and_finger(empty):
         await expect(told).to_contain_text(": 305 more due, 405 pending")
 
 
-async def test_the_curve_and_its_python_follow_the_handles(server_url):
+async def test_backoff_sliders_update_the_total_and_the_python_snippet(server_url):
     with shop.app(server_url) as mq, serving(dashboard_wsgi(mq, allow=lambda _: "read")) as url:
         async with browsing(url, permissions=["clipboard-read", "clipboard-write"], has_touch=True) as page:
             code, total = page.locator("#code"), page.locator("#sum")

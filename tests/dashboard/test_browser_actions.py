@@ -36,7 +36,7 @@ async def says(page, text: str) -> None:
     assert await page.locator("main img").count() == 0
 
 
-async def test_retries_run_now_and_cancelled_jobs_are_counted_before_they_return(shop):
+async def test_run_all_now_promotes_retries_and_run_all_again_counts_cancelled_jobs(shop):
     mq, job, url = shop
     await job.options(lane=NASTY).aenqueue(NASTY)
     await job.aenqueue(NASTY)
@@ -63,7 +63,7 @@ async def test_retries_run_now_and_cancelled_jobs_are_counted_before_they_return
         assert await later.astate() is State.PENDING
 
 
-async def test_a_flow_runs_again_as_a_whole_and_its_parent_is_counted_and_listed(shop):
+async def test_retrying_a_flow_parent_also_retries_its_dead_children(shop):
     mq, job, url = shop
     once = job.options(max_attempts=1)
     parent, *_ = await flow(job.s(NASTY), [once.s(NASTY), once.s(NASTY)]).aenqueue()

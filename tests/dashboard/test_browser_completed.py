@@ -65,7 +65,7 @@ async def test_a_completed_job_is_found_in_three_clicks_and_sent_again(server_ur
         assert (sorted(copies), wrong) == ([((number, ODD), ODD) for number in (17, 170, 171)], [])
 
 
-async def test_a_search_goes_on_by_itself_and_reads_times_in_the_browsers_zone(server_url, monkeypatch):
+async def test_search_continues_in_the_background_and_time_filters_use_the_browser_zone(server_url, monkeypatch):
     monkeypatch.setattr("echomq.dashboard.page_context._SEARCH_WAIT_S", 0.001)
     go_on = Event()
 

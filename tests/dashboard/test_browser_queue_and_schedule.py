@@ -38,7 +38,7 @@ async def kill_a_run(mq):
     await mq.arun(jobs.retry(QUEUE, claimed.id, claimed.token, delay_ms=0, max_attempts=1, error=TEXT))
 
 
-async def test_a_queue_is_looked_at_and_limited(site):
+async def test_queue_page_shows_history_changes_limits_and_pauses_the_queue(site):
     mq, url = site
     await kill_a_run(mq)
     async with browsing(url) as page:
@@ -71,7 +71,7 @@ async def test_a_queue_is_looked_at_and_limited(site):
         await expect(main).to_contain_text("The queue is resumed")
 
 
-async def test_a_schedule_is_found_on_the_clock_and_run(site):
+async def test_schedule_can_be_opened_from_the_time_page_then_run_and_paused(site):
     mq, url = site
     await kill_a_run(mq)
     await mq.jobs[JOB].options(queue="plain").every(hours=1, first_in=1_800, name="hourly").aregister("", "")
@@ -110,7 +110,7 @@ async def test_a_schedule_is_found_on_the_clock_and_run(site):
         assert not await page.evaluate(OVERFLOW)
 
 
-async def test_a_schedule_is_backfilled(site):
+async def test_schedule_can_be_backfilled_from_its_page(site):
     _, url = site
     async with browsing(url) as page:
         await page.goto("schedules")

@@ -25,7 +25,7 @@ def hide_cards(name, value):
     return "****" if name == "card" else value
 
 
-async def test_steps_show_under_the_mask_and_run_now_says_what_it_ends(mq):
+async def test_job_page_masks_step_values_and_can_skip_the_signal_wait(mq):
     job = await asyncio.to_thread(waiting_order, mq)
     with serving(dashboard_wsgi(mq, allow=lambda _: "write", mask=hide_cards)) as url:
         async with browsing(url) as page:

@@ -24,7 +24,7 @@ def mq(server_url):
         yield app
 
 
-async def test_an_order_opens_by_its_own_id_and_a_flow_leads_to_its_cause(mq):
+async def test_job_page_shows_the_timeline_and_links_a_failed_flow_to_its_cause(mq):
     _, export = await asyncio.to_thread(shop_stories.tell, mq)
     with serving(dashboard_wsgi(mq, allow=lambda _: "write")) as url:
         async with browsing(url, timezone_id="Europe/Berlin") as page:
@@ -66,7 +66,7 @@ def failed_flow(mq):
     return sent.children[0].job
 
 
-async def test_tags_stay_text_and_the_mask_holds_for_a_reader(mq):
+async def test_timeline_and_flow_escape_html_and_mask_values_for_read_only_users(mq):
     dead = await asyncio.to_thread(failed_flow, mq)
     pages = dashboard_wsgi(mq, allow=lambda _: "read", mask=lambda name, value: "*" if value == "4111" else value)
     with serving(pages) as url:

@@ -25,7 +25,7 @@ def hide_cards(name, value):
     return "****" if name.startswith("<b>") else value
 
 
-async def test_a_count_leads_to_its_jobs_and_only_those_are_cancelled(mq):
+async def test_wait_count_links_to_its_jobs_and_cancel_all_affects_only_those(mq):
     jobs = await asyncio.to_thread(orders, mq, "signal", "signal", "nap", "retry")
     with serving(dashboard_wsgi(mq, allow=lambda _: "write")) as url:
         async with browsing(url) as page:
@@ -45,7 +45,7 @@ async def test_a_count_leads_to_its_jobs_and_only_those_are_cancelled(mq):
     assert [(await job.ainfo()).state for job in jobs] == ["dead", "dead", "scheduled", "scheduled"]
 
 
-async def test_a_job_is_opened_by_its_own_id_and_only_a_writer_sends_it_a_signal(mq):
+async def test_job_is_found_by_own_id_and_signalling_it_requires_write_access(mq):
     (job,) = await asyncio.to_thread(orders, mq, "signal")
     role = "read"
     with serving(dashboard_wsgi(mq, allow=lambda _: role, mask=hide_cards)) as url:

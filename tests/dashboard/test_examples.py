@@ -39,12 +39,12 @@ def logged_in(ask, app) -> dict[str, str]:
 
 
 @pytest.mark.slow
-def test_fastapi(load):
+def test_fastapi_example_serves_the_dashboard_only_to_staff(load):
     app, mq = load("dashboard_fastapi.py")
     check(by_asgi, app, mq, {"X-Forwarded-Groups": "support,operators"})
 
 
-def test_starlette(load):
+def test_starlette_example_serves_the_dashboard_only_to_staff(load):
     from starlette.responses import Response
 
     app, mq = load("dashboard_starlette.py")
@@ -52,7 +52,7 @@ def test_starlette(load):
     check(by_asgi, app, mq, logged_in(by_asgi, app))
 
 
-def test_flask(load):
+def test_flask_example_serves_the_dashboard_only_to_staff(load):
     from flask import session
 
     app, mq = load("dashboard_flask.py")

@@ -59,7 +59,7 @@ def held(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Site, Ga
 SEARCH = "jobs?state=pending&text=needle"
 
 
-def test_a_page_shows_what_is_found_so_far_and_how_far_it_is(held: tuple[Site, Gate]) -> None:
+def test_running_search_shows_partial_results_and_progress(held: tuple[Site, Gate]) -> None:
     site, gate = held
     page = get(site, SEARCH)
     assert "Searching: 4 of 9 jobs so far" in page
@@ -73,7 +73,7 @@ def test_a_page_shows_what_is_found_so_far_and_how_far_it_is(held: tuple[Site, G
 
 
 @pytest.mark.parametrize("why", ["unwatched", "changed"])
-def test_a_search_ends_when_it_is_of_no_use_and_starts_anew(
+def test_unwatched_or_outdated_search_stops_and_restarts_on_the_next_request(
     held: tuple[Site, Gate], monkeypatch: pytest.MonkeyPatch, why: str
 ) -> None:
     site, gate = held
@@ -89,7 +89,7 @@ def test_a_search_ends_when_it_is_of_no_use_and_starts_anew(
     wait_until(lambda: "needle-z" in get(site, SEARCH))
 
 
-def test_among_many_searches_those_that_were_left_end_sooner(
+def test_abandoned_searches_stop_sooner_when_many_are_running(
     held: tuple[Site, Gate], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     site, gate = held
@@ -110,7 +110,7 @@ def test_a_search_that_finds_waiting_jobs_still_offers_the_completed(mq: EchoMQ)
     assert ("1 job shown" in page, "Search the completed jobs" in page) == (True, True)
 
 
-def test_a_mask_hides_its_values_from_searches_and_nothing_else(mq: EchoMQ) -> None:
+def test_search_ignores_masked_values_but_finds_unmasked_ones(mq: EchoMQ) -> None:
     charge = mq.job(name="charge")(lambda order_id, card: f"paid by {card}")
     charge.options(meta={"card": "4111-1"}).enqueue(17, "4111-1")
     burst(mq)
@@ -128,7 +128,9 @@ def test_the_item_of_a_batch_function_is_masked_under_the_name_of_its_list(mq: E
     assert ("4111" in page, "****" in page, "acme" in page) == (False, True, True)
 
 
-def test_failures_are_not_denied_while_some_were_not_read(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failures_page_offers_a_full_search_when_its_scan_was_partial(
+    mq: EchoMQ, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("echomq.dashboard.shared_reads.SCAN", 2)
     mq.enqueue_many(map(mq.job(name="get", max_attempts=1)(lambda key: {}[key]).s, (1001, 1002, 1003)))
     burst(mq)
@@ -137,7 +139,7 @@ def test_failures_are_not_denied_while_some_were_not_read(mq: EchoMQ, monkeypatc
     assert ("No failed job" in page, "Search all dead jobs" in page) == (False, True)
 
 
-def test_many_failures_are_shown_by_their_newest_until_all_are_read(
+def test_failures_page_shows_the_newest_failures_until_all_are_read(
     mq: EchoMQ, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mq.enqueue_many(map(mq.job(name="get", max_attempts=1)(lambda key: {}[key]).s, range(3)))

@@ -10,7 +10,7 @@ from echomq.dashboard.request_response import Request
 from echomq.dashboard.site import Site
 
 
-def test_the_menu_keeps_its_counts_while_they_are_read_again(server, queue, monkeypatch):
+def test_menu_keeps_its_counts_during_a_slow_refresh(server, queue, monkeypatch):
     answer, read = Event(), shared_reads.workers
     monkeypatch.setattr(read_cache, "_FRESH_S", 0)
     monkeypatch.setattr(read_cache, "_FRESHNESS_FACTOR", 0)

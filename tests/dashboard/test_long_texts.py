@@ -10,7 +10,7 @@ from support.long_texts import LONG, store_long_texts
 from support.servers import Server
 
 
-def test_pages_show_little_of_them_and_reach_such_a_lane_by_its_id(server: Server, queue: str) -> None:
+def test_pages_truncate_long_texts_and_link_long_named_lanes_by_id(server: Server, queue: str) -> None:
     def get(path: str, query: str) -> str:
         request = {"REQUEST_METHOD": "GET", "PATH_INFO": path, "QUERY_STRING": query, "HTTP_HOST": "localhost"}
         return b"".join(site(request, lambda status, _: statuses.append(status))).decode()

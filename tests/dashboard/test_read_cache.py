@@ -27,7 +27,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     return clock
 
 
-def test_a_reading_is_shared_until_it_is_old_or_something_was_changed(clock: Clock) -> None:
+def test_cached_value_is_shared_until_it_is_stale_or_invalidated(clock: Clock) -> None:
     readings, read = Readings(), count().__next__
     with ThreadPoolExecutor(10) as pages:
         assert set(pages.map(lambda _: readings.get("key", read), range(10))) == {(0, 1.0)}
@@ -37,7 +37,7 @@ def test_a_reading_is_shared_until_it_is_old_or_something_was_changed(clock: Clo
     assert readings.get("key", read) == (2, 4.0)
 
 
-def test_a_reading_that_began_before_a_change_is_made_again() -> None:
+def test_read_started_before_an_invalidation_is_repeated() -> None:
     readings, begun, finish = Readings(), Event(), Event()
     with pytest.raises(StillReadingError):
         readings.get("key", lambda: begun.set() or finish.wait(), 0)
@@ -47,7 +47,7 @@ def test_a_reading_that_began_before_a_change_is_made_again() -> None:
     assert readings.get("key", lambda: "after")[0] == "after"
 
 
-def test_a_slow_reading_is_kept_longer_and_renewed_in_the_background(clock: Clock) -> None:
+def test_slow_read_is_cached_longer_and_refreshed_in_the_background(clock: Clock) -> None:
     readings, finish = Readings(), Event()
 
     def slow() -> str:

@@ -35,7 +35,7 @@ def basic(credentials: str) -> str:
     return f"Basic {b64encode(credentials.encode()).decode()}"
 
 
-def test_the_password_lets_in_under_any_name():
+def test_correct_password_is_accepted_with_any_user_name():
     reply = by_wsgi(with_password(greeter, "sé:same".encode()), headers={"Authorization": basic("zoë:sé:same")})
     assert (reply.status, reply.body.decode()) == (200, "zoë")
 
@@ -43,7 +43,7 @@ def test_the_password_lets_in_under_any_name():
 @pytest.mark.parametrize(
     "given", ["", "Basic", "Basic é", "Basic a", basic("ada:"), basic("ada:sesam"), basic("sesame")]
 )
-def test_anything_else_is_asked_for_the_password(given):
+def test_missing_or_wrong_credentials_return_401(given):
     reply = by_wsgi(with_password(greeter, b"sesame"), headers={"Authorization": given})
     assert reply.status == 401
     assert reply.headers["www-authenticate"].startswith("Basic ")

@@ -47,7 +47,7 @@ def test_every_page_opens_on_an_empty_server(mq: EchoMQ) -> None:
     assert {path for path in PAGES if show(mq, path).status != 200} == {"job", "schedule-info"}
 
 
-def test_the_overview_says_what_nobody_will_take(mq: EchoMQ, queue: str, send: Any) -> None:
+def test_overview_warns_of_jobs_that_no_worker_will_claim(mq: EchoMQ, queue: str, send: Any) -> None:
     send.enqueue()
     assert "Nobody will take 1 job" in show(mq, "").text
     mq.run(workers.beat(queue, "w", '{"jobs":["other"]}'))
@@ -58,7 +58,9 @@ def test_the_overview_says_what_nobody_will_take(mq: EchoMQ, queue: str, send: A
     assert "Nothing is stuck" in paused.press("Resume").text
 
 
-def test_all_that_match_are_counted_first_and_later_ones_spared(mq: EchoMQ, caplog: pytest.LogCaptureFixture) -> None:
+def test_retry_all_confirms_the_count_and_skips_jobs_that_died_later(
+    mq: EchoMQ, caplog: pytest.LogCaptureFixture
+) -> None:
     matching, other = {dead(mq, "Timeout") for _ in range(53)}, dead(mq, "Other")
     listed = show(mq, "jobs?state=dead&text=timeout")
     assert (len(listed.boxes), len(listed.press("Next").boxes)) == (50, 3)
@@ -71,7 +73,7 @@ def test_all_that_match_are_counted_first_and_later_ones_spared(mq: EchoMQ, capl
     assert "'ada' did retry state='dead' text='timeout': 53 changed" in caplog.messages
 
 
-def test_a_group_of_failures_is_deleted_without_those_that_resemble_it(mq: EchoMQ) -> None:
+def test_deleting_a_failure_group_spares_similar_groups(mq: EchoMQ) -> None:
     dead(mq, "Error 5\nhere")
     dead(mq, "Error 50\nthere")
     others = {dead(mq, "Error 5 again"), dead(mq, "error 5"), dead(mq, "Error 5", "other")}
@@ -79,7 +81,7 @@ def test_a_group_of_failures_is_deleted_without_those_that_resemble_it(mq: EchoM
     assert left(mq, "dead") == others
 
 
-def test_only_the_picked_are_changed(mq: EchoMQ, send: Any) -> None:
+def test_action_on_selected_jobs_changes_only_those(mq: EchoMQ, send: Any) -> None:
     first, second = send.enqueue(), send.enqueue()
     listed = show(mq, "jobs?state=pending")
     assert "No job matches" in listed.press("Delete picked").text
@@ -87,7 +89,7 @@ def test_only_the_picked_are_changed(mq: EchoMQ, send: Any) -> None:
     assert (left(mq, "dead"), left(mq, "pending")) == ({first.id}, {second.id})
 
 
-def test_a_job_shows_its_attempts(mq: EchoMQ) -> None:
+def test_job_page_shows_attempts_and_can_delete_the_job(mq: EchoMQ) -> None:
     @mq.job(name="fails", max_attempts=1)
     def fails() -> None:
         raise ValueError("no")
@@ -100,7 +102,7 @@ def test_a_job_shows_its_attempts(mq: EchoMQ) -> None:
     assert not left(mq, "dead")
 
 
-def test_a_job_shows_its_flow(mq: EchoMQ, send: Any) -> None:
+def test_job_page_shows_the_flow_with_each_jobs_state(mq: EchoMQ, send: Any) -> None:
     flow(send.s("parent"), [send.s("one"), send.s("two")]).enqueue()
     page = show(mq, f"job?id={(child := kill_next(mq, 'Refused: 550'))}")
     assert "after 1 attempt: Refused: 550" in page.text
@@ -114,7 +116,7 @@ def test_a_job_shows_its_flow(mq: EchoMQ, send: Any) -> None:
     assert child in left(mq, "pending")
 
 
-def test_a_child_runs_again_with_the_parents_that_it_failed(mq: EchoMQ, send: Any) -> None:
+def test_retrying_a_child_also_retries_the_parents_it_failed(mq: EchoMQ, send: Any) -> None:
     flow(send.s("top"), [flow(send.s("middle"), [send.s("child")])]).enqueue()
     child = kill_next(mq, "Refused")
     Worker(mq, burst=True).run()
@@ -123,7 +125,7 @@ def test_a_child_runs_again_with_the_parents_that_it_failed(mq: EchoMQ, send: An
     assert mq.queue(mq.default_queue).info().completed == 3
 
 
-def test_a_step_runs_again_with_the_whole_group_after_it(mq: EchoMQ, send: Any) -> None:
+def test_retrying_a_chain_step_also_retries_the_jobs_after_it(mq: EchoMQ, send: Any) -> None:
     chain(send.s("step"), group(send.s("one"), send.s("two")), send.s("last")).enqueue()
     step = kill_next(mq, "Refused")
     Worker(mq, burst=True).run()
@@ -132,7 +134,7 @@ def test_a_step_runs_again_with_the_whole_group_after_it(mq: EchoMQ, send: Any) 
     assert mq.queue(mq.default_queue).info().completed == 4
 
 
-def test_an_own_id_is_shown_as_text_and_a_copy_has_none(mq: EchoMQ, send: Any) -> None:
+def test_own_id_is_html_escaped_and_not_inherited_by_a_copy(mq: EchoMQ, send: Any) -> None:
     job = send.options(own_id="<b>17</b>").enqueue("ada")
     kill_next(mq, "Refused")
     page = show(mq, f"job?id={job.id}")
@@ -168,14 +170,14 @@ def test_a_changed_copy_leaves_untouched_fields_unset(mq: EchoMQ, edited: str, e
     assert seen == [expected]
 
 
-def test_a_failed_load_shows_on_the_overview_the_job_and_the_worker(mq: EchoMQ, queue: str, send: Any) -> None:
+def test_worker_load_failure_shows_on_the_overview_job_and_workers_pages(mq: EchoMQ, queue: str, send: Any) -> None:
     job, names = send.enqueue("ada"), f'["{send.name}"]'
     mq.run(workers.beat(queue, "w", f'{{"jobs": {names}, "cannot_run": {names}, "load_problem": "no <b>weights"}}'))
     for page in ("", f"job?id={job.id}", "workers"):
         assert "No <b>weights" in show(mq, page).text
 
 
-def test_a_changed_copy_keeps_the_rest_of_the_job(mq: EchoMQ, queue: str, send: Any) -> None:
+def test_changed_copy_keeps_the_lane_meta_and_unedited_arguments(mq: EchoMQ, queue: str, send: Any) -> None:
     odd = "</textarea>\x7f\x9b\u202e\u00e9"
     job = send.options(lane="acme", meta={"by": "me"}).enqueue("ada", card=odd)
     kill_next(mq, "Refused")
@@ -197,7 +199,9 @@ def test_a_changed_copy_keeps_the_rest_of_the_job(mq: EchoMQ, queue: str, send: 
     ("own", "knows", "lane"),
     [(None, "job", "crm:zeta"), (None, "remote", "crm:zeta"), ("own", "job", "own"), (None, None, "crm:acme")],
 )
-def test_a_changed_copy_keeps_its_limits(mq: EchoMQ, server: Server, own: Any, knows: Any, lane: str) -> None:
+def test_changed_copy_keeps_its_lane_limit_and_rate(
+    mq: EchoMQ, server: Server, own: Any, knows: Any, lane: str
+) -> None:
     words: Any = {"lane": "crm", "lane_by": "text", "lane_limit": 2, "lane_rate": "10/s"}
     job = mq.job(name="echo", **words)(echo).options(lane=own).enqueue(text="acme")
     kill_next(mq, "Refused")
@@ -220,7 +224,7 @@ def test_the_menu_counts_dead_jobs_and_workers(mq: EchoMQ, queue: str) -> None:
     assert {"Failures 1 dead or retrying", "Workers 1 alive"} <= menu
 
 
-def test_jobs_that_only_retry_have_a_first_and_last_failure(mq: EchoMQ) -> None:
+def test_failures_page_shows_first_and_last_failure_times_for_retrying_jobs(mq: EchoMQ) -> None:
     @mq.job(name="fails", backoff=[600])
     def fails() -> None:
         raise ValueError("no")
@@ -230,7 +234,7 @@ def test_jobs_that_only_retry_have_a_first_and_last_failure(mq: EchoMQ) -> None:
     assert show(mq, "failures").source.partition("<tbody>")[2].count("<time") == 2
 
 
-def test_full_lanes_and_their_holders_are_named(mq: EchoMQ, queue: str, send: Any) -> None:
+def test_pages_list_full_lanes_and_the_jobs_that_fill_them(mq: EchoMQ, queue: str, send: Any) -> None:
     for lane in "abcd":
         mq.lane(lane).limit(1)
     holders = [send.options(lane=lane).enqueue(lane, "secret") for lane in "abcdabcd"][:4]
@@ -249,7 +253,7 @@ def test_the_slowest_command_is_shown_without_its_arguments(start_server: Any) -
     assert "secret" not in text
 
 
-def test_a_change_is_refused_at_once_while_the_server_is_away(
+def test_action_is_refused_immediately_while_the_server_is_down(
     start_server: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.dashboard.page_context._PING_TIMEOUT_S", 0.01)
@@ -262,7 +266,7 @@ def test_a_change_is_refused_at_once_while_the_server_is_away(
         assert not mq.queue("default").info().paused
 
 
-def test_lanes_and_schedules_are_paged_and_changed(mq: EchoMQ, send: Any) -> None:
+def test_lanes_are_paginated_and_lane_and_schedule_actions_work(mq: EchoMQ, send: Any) -> None:
     mq.enqueue_many(send.options(lane=f"t{n:02}").s() for n in range(51))
     last = show(mq, "lanes").press("Next").press("Limit").press("Set the limit", limit=["3"]).press("Pause")
     assert "51 to 51 of 51" in last.text
@@ -290,7 +294,7 @@ def test_a_lanes_limits_are_shown_with_their_source_and_changed(mq: EchoMQ, word
         assert all(odd in each.text and "marquee" not in each.names for each in (question, page))
 
 
-def test_a_lane_says_when_it_opens(mq: EchoMQ) -> None:
+def test_rate_limited_or_paused_lane_shows_when_it_reopens(mq: EchoMQ) -> None:
     mq.job(lane="acme", lane_rate="1/90m")(echo).enqueue("a")
     assert "opens" not in show(mq, "lanes").text
     mq.run(jobs.claim(mq.default_queue))
@@ -303,7 +307,7 @@ def test_a_lane_says_when_it_opens(mq: EchoMQ) -> None:
     assert "opens in 1h" in page.press("Resume").text
 
 
-def test_a_schedule_that_has_moved_is_shown_as_resting(mq: EchoMQ, server: Server) -> None:
+def test_renamed_schedule_is_shown_as_resting_under_its_old_name(mq: EchoMQ, server: Server) -> None:
     for name in ("old", "new"):
         with EchoMQ(server.url, default_queue=mq.default_queue) as version:
             version.job(name="report", schedule=Every(hours=1, name=name))(lambda: None)
@@ -312,7 +316,7 @@ def test_a_schedule_that_has_moved_is_shown_as_resting(mq: EchoMQ, server: Serve
     assert (text.count("resting"), "ended" in text, "never" in text) == (1, False, False)
 
 
-def test_many_schedules_are_each_on_one_page_and_can_be_found(mq: EchoMQ, send: Any) -> None:
+def test_schedules_are_paginated_without_duplicates_and_searchable(mq: EchoMQ, send: Any) -> None:
     names = [f"s{n:03}" for n in range(120)]
     for n, name in enumerate(names):
         send.cron("0 3 29 2 *", name=name, overlap=("allow", "wait")[n % 2]).register()
@@ -336,7 +340,7 @@ def test_very_many_lanes_are_sampled_but_each_can_be_found(mq: EchoMQ, send: Any
 
 
 @pytest.mark.slow
-def test_each_text_of_a_job_is_text(server: Server) -> None:
+def test_all_job_texts_are_html_escaped_on_every_page(server: Server) -> None:
     odd = "\"'><marquee/onstart=x>&amp;"
     wild = odd + "\x1b[31m\u202e{0}"
     long = wild + "x" * 1_000_000
@@ -378,7 +382,7 @@ def test_masked_arguments_are_neither_shown_nor_searched(mq: EchoMQ, send: Any, 
     assert [len(show(mq, "jobs?text=secret", mask=each).boxes) for each in (None, mask)] == [3, 0]
 
 
-def test_the_mask_covers_what_a_callback_is_told_about_its_job(mq: EchoMQ) -> None:
+def test_mask_applies_to_the_job_record_passed_to_a_callback(mq: EchoMQ) -> None:
     @mq.job(name="page", result_ttl=600, keep_info=True)
     def page(failure: Any) -> Any:
         return {"seen": [failure]}
@@ -416,7 +420,7 @@ class Backwards:
     decode = encode
 
 
-def test_what_a_codec_has_encoded_stays_closed_unless_the_app_opens_it(server: Server, queue: str) -> None:
+def test_codec_encoded_values_are_hidden_unless_decode_is_enabled(server: Server, queue: str) -> None:
     with EchoMQ(server.url, default_queue=queue, codec=Backwards(), keep_info=True) as mq:
         job = mq.job(name="echo", result_ttl=600)(echo)
         done = job.enqueue("secret")
@@ -428,7 +432,7 @@ def test_what_a_codec_has_encoded_stays_closed_unless_the_app_opens_it(server: S
             assert "secret" not in show(mq, path, decode=True, mask=lambda *_: "***").source
 
 
-def test_a_reader_is_offered_no_change_and_can_make_none(mq: EchoMQ, send: Any) -> None:
+def test_read_only_user_sees_no_actions_and_cannot_perform_any(mq: EchoMQ, send: Any) -> None:
     job_id, site = dead(mq, "Error"), Site(mq)
     send.options(lane="acme").enqueue()
     send.cron("0 3 * * *", name="nightly").register()
@@ -439,7 +443,7 @@ def test_a_reader_is_offered_no_change_and_can_make_none(mq: EchoMQ, send: Any) 
     assert left(mq, "dead") == {job_id}
 
 
-def test_an_app_with_a_prefix_reaches_no_other_queue(mq: EchoMQ, server: Server, queue: str) -> None:
+def test_app_with_a_prefix_cannot_access_queues_outside_it(mq: EchoMQ, server: Server, queue: str) -> None:
     job_id = dead(mq, "Error")
     with EchoMQ(server.url, prefix="other") as other:
         assert show(other, f"job?queue={queue}&id={job_id}").status == 404
@@ -448,14 +452,14 @@ def test_an_app_with_a_prefix_reaches_no_other_queue(mq: EchoMQ, server: Server,
     assert left(mq, "dead") == {job_id}
 
 
-def test_bad_input_gets_a_sentence(mq: EchoMQ) -> None:
+def test_invalid_query_parameters_return_400(mq: EchoMQ) -> None:
     for path in ("jobs?state=ded", "jobs?after=x", "job?id=1", "failures?since=-1", "lanes?queue=a+b"):
         assert show(mq, path).status == 400
     for path in ("act", "ask", "act?do=remove", "act?do=retry&job=x", "act?do=limit-lane&queue=q&lane=a&limit=0"):
         assert Seen(Site(mq), f"/q/{path}", {}).status == 400
 
 
-def test_the_last_numbers_stay_while_the_server_is_away(start_server: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_page_shows_cached_numbers_while_the_server_is_down(start_server: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("echomq.dashboard.read_cache._MAX_FRESH_S", 0)
     server = start_server()
     with EchoMQ(server.url, patience=0) as mq:
@@ -470,7 +474,7 @@ def test_the_last_numbers_stay_while_the_server_is_away(start_server: Any, monke
         wait_until(lambda: "is away" not in Seen(site, "/q/failures").text)
 
 
-def test_a_frozen_server_holds_up_no_page(start_server: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_frozen_server_does_not_block_pages(start_server: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("echomq.dashboard.read_cache._MAX_FRESH_S", 0)
     server = start_server()
     with EchoMQ(server.url) as mq:
@@ -488,7 +492,9 @@ def test_a_frozen_server_holds_up_no_page(start_server: Any, monkeypatch: pytest
         wait_until(lambda: "http-equiv" not in Seen(site, "/q/server").names)
 
 
-def test_a_page_of_many_queues_answers_first_and_catches_up(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_overview_of_many_queues_shows_a_preview_until_all_are_read(
+    mq: EchoMQ, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def slow(names: Any) -> Any:
         assert len(names) < 30 or go.wait(60)
         return queue_infos(names)
@@ -514,7 +520,7 @@ def test_a_page_of_many_queues_answers_first_and_catches_up(mq: EchoMQ, monkeypa
     wait_until(lambda: "Nothing is stuck" in Seen(site, "/q/").text)
 
 
-def test_idiomorph_is_unchanged() -> None:
+def test_vendored_idiomorph_matches_its_recorded_sha256() -> None:
     static = files("echomq.dashboard") / "static"
     assert sha256((static / "idiomorph.min.js").read_bytes()).hexdigest() in (
         static / "idiomorph.LICENSE.txt"

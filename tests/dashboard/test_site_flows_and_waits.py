@@ -33,27 +33,27 @@ def tree(mq, job):
     return show(mq, f"job?id={job.id}").text.partition("Flow")[2]
 
 
-def test_a_flow_names_the_children_that_have_ended_in_another_queue(mq, total, invert):
+def test_flow_view_shows_finished_children_from_another_queue(mq, total, invert):
     parent = flow(total.s(results()), [invert.s(1), invert.s(0)]).enqueue().job
     burst(mq, concurrency=1)
     assert re.findall("invert (completed|dead)", tree(mq, parent)) == ["completed", "dead"]
     assert "0 attempts" not in show(mq, f"job?id={parent.id}").text
 
 
-def test_a_waiting_child_is_in_its_own_flow_from_any_queue(mq, total, invert):
+def test_flow_view_of_a_child_spans_queues_and_shows_its_ancestors(mq, total, invert):
     _, middle, leaf = flow(total.s(results()), [flow(total.s(results()), [invert.s(1)])]).enqueue()
     assert "invert pending" in tree(mq, leaf)
     assert tree(mq, middle).count("total awaiting children") == 2
 
 
-def test_an_own_id_is_searched_for_and_then_opened(mq, invert):
+def test_job_can_be_searched_and_opened_by_own_id(mq, invert):
     job = invert.options(own_id="order-17").enqueue(1)
     site = show(mq, "jobs?text=order-17").site
     wait_until(lambda: "Open the job with this own id" in Seen(site, "/q/jobs?text=order-17").text)
     assert job.id in Seen(site, "/q/job?id=order-17").text
 
 
-def test_the_question_counts_the_parents_that_cannot_be_sent_again(mq, total, invert):
+def test_send_again_confirmation_counts_parents_that_cannot_be_resent(mq, total, invert):
     flow(total.s(results()), [invert.s(1), invert.s(2)]).enqueue()
     burst(mq)
     burst(mq)
@@ -63,13 +63,13 @@ def test_the_question_counts_the_parents_that_cannot_be_sent_again(mq, total, in
 
 
 @pytest.mark.parametrize("wait", ["signal", "gather"])
-def test_a_wait_without_a_time_does_not_look_overdue(mq, wait):
+def test_wait_without_a_timeout_shows_no_due_time(mq, wait):
     waiting_order(mq, wait)
     page = show(mq, "jobs?state=scheduled&name=order")
     assert ("it waits for" in page.text, "<time" in page.source.partition("<tbody>")[2]) == (True, False)
 
 
-def test_the_clock_tells_a_sleep_from_a_retry(mq):
+def test_time_page_distinguishes_a_sleep_from_a_retry(mq):
     @mq.job(name="nap", backoff=[0])
     def nap() -> None:
         if not failed:

@@ -16,7 +16,7 @@ def mq(server, queue):
         yield mq
 
 
-def test_a_lane_leads_to_the_job_that_it_waits_for_which_can_be_run_now(mq):
+def test_ordered_lane_links_to_its_blocking_retry_which_can_be_run_now(mq):
     @mq.job(name="book", lane="acme", lane_ordered=True, backoff=3_600)
     def book():
         raise OSError("the ledger is busy")
@@ -32,7 +32,7 @@ def test_a_lane_leads_to_the_job_that_it_waits_for_which_can_be_run_now(mq):
     assert (bad.info().failures, behind.info().attempts) == (2, 0)
 
 
-def test_a_job_outside_its_hours_starts_when_they_are_checked_after_a_deploy(mq, server, queue):
+def test_check_hours_again_starts_a_job_after_a_deploy_changes_its_hours(mq, server, queue):
     job = mq.job(name="text", during=hours_from_now(2, 4))(len).enqueue("ada")
     burst(mq)
     page = show(mq, f"job?id={job.id}")

@@ -44,7 +44,7 @@ def setting(mq, name, value, **more):
 
 
 @pytest.mark.parametrize("period", ["hour", "day", "month"])
-def test_a_queues_runs_are_added_up_and_listed_by_name(mq, queue, period):
+def test_queue_page_totals_runs_and_lists_them_by_job_name(mq, queue, period):
     record(mq, rare=1, usual=3)
     (total,) = mq.inspect.history(queue, period=period, total=True)
     assert (total.completed, total.mean_run.total_seconds(), total.max_run.total_seconds()) == (4, 2.5, 3)
@@ -55,7 +55,7 @@ def test_a_queues_runs_are_added_up_and_listed_by_name(mq, queue, period):
     assert ("1s on average" in one.text, "usual" in one.text, f"period={period}" in one.source) == (True, False, True)
 
 
-def test_a_page_does_not_wait_for_the_history_of_very_many_names(mq, monkeypatch):
+def test_pages_render_without_waiting_for_a_slow_history_read(mq, monkeypatch):
     go, site = Event(), Site(mq)
     monkeypatch.setattr("echomq.dashboard.page_context._SHORT_TIMEOUT_S", 0.015)
     monkeypatch.setattr("echomq.dashboard.run_history.summaries", lambda *given: go.wait(60) and summaries(*given))
@@ -79,7 +79,7 @@ def test_a_page_does_not_wait_for_the_history_of_very_many_names(mq, monkeypatch
         ("keep_completed", "7", "7"),
     ],
 )
-def test_a_limit_is_set_offered_again_and_lifted(mq, queue, name, typed, offered):
+def test_queue_limit_can_be_set_is_prefilled_in_the_form_and_can_be_cleared(mq, queue, name, typed, offered):
     assert "The limit is changed" in setting(mq, name, typed).text
     value = getattr(mq.queue(queue).info(), name)
     assert value is not None
@@ -91,7 +91,7 @@ def test_a_limit_is_set_offered_again_and_lifted(mq, queue, name, typed, offered
     assert getattr(mq.queue(queue).info(), name) is None
 
 
-def test_a_limit_that_deletes_dead_jobs_is_asked_about(mq, queue, monkeypatch):
+def test_limit_that_deletes_dead_jobs_needs_confirmation(mq, queue, monkeypatch):
     for _ in range(103):
         dead(mq, "Refused")
     assert "The limit is changed" in setting(mq, "keep_dead", "103").text
@@ -102,7 +102,7 @@ def test_a_limit_that_deletes_dead_jobs_is_asked_about(mq, queue, monkeypatch):
     assert "The limit is changed" in setting(mq, "keep_dead", "100", sure=["1"]).text
 
 
-def test_the_pages_keep_to_the_prefix_and_name_bad_input(mq, server, queue, job):
+def test_queue_and_schedule_pages_enforce_prefix_access_and_valid_input(mq, server, queue, job):
     job.cron("0 3 * * *", name="nightly").register(17)
     with EchoMQ(server.url, prefix="other") as other:
         for path in (f"queue-info?queue={queue}", f"schedule-info?queue={queue}&name=nightly"):
@@ -116,7 +116,7 @@ def test_the_pages_keep_to_the_prefix_and_name_bad_input(mq, server, queue, job)
     assert (setting(mq, "paused", "1").status, mq.queue(queue).info().ceiling) == (400, None)
 
 
-def test_a_backlog_that_a_rate_holds_back_has_an_age(mq, queue, job):
+def test_rate_limited_backlog_shows_its_age_on_the_overview(mq, queue, job):
     mq.queue(queue).set(rate="1/1h")
     mq.enqueue_many([job.s(1), job.s(2)])
     mq.run(jobs.claim(queue))
@@ -125,7 +125,7 @@ def test_a_backlog_that_a_rate_holds_back_has_an_age(mq, queue, job):
     assert re.search(r'<td class="n m">[\d.]+m?s</td>', show(mq, "").source)
 
 
-def test_a_schedule_shows_its_arguments_under_the_mask_and_its_runs(mq, queue, job):
+def test_schedule_page_shows_masked_arguments_and_next_and_last_runs(mq, queue, job):
     job.cron("0 3 * * *", name="nightly", overlap="skip").register(17, "secret")
     mq.schedule("nightly").run_now()
     kill_next(mq, "Refused: 550")
@@ -138,7 +138,7 @@ def test_a_schedule_shows_its_arguments_under_the_mask_and_its_runs(mq, queue, j
     assert f"Queue {queue}" in page.press(queue).text
 
 
-def test_a_schedule_that_cannot_be_read_has_a_page(mq, queue, server, job):
+def test_schedule_with_a_corrupt_record_still_has_a_page(mq, queue, server, job):
     job.cron("0 3 * * *", name="nightly").register(17)
     with server.client() as client:
         for field, value in (("tz", "Mars/Olympus"), ("last_id", "x"), ("earlier_ids", "JOB y"), ("overlap", "?")):
@@ -148,14 +148,14 @@ def test_a_schedule_that_cannot_be_read_has_a_page(mq, queue, server, job):
     mq.schedule("nightly").cancel()
 
 
-def test_a_queue_that_cannot_be_read_says_so(mq, queue, server):
+def test_pages_report_an_unreadable_queue(mq, queue, server):
     with server.client() as client:
         client.execute("SET", f"emq:{{{queue}}}:pending", "x")
         assert all("cannot be read" in show(mq, path).text for path in ("queue-info", "time"))
         client.execute("DEL", f"emq:{{{queue}}}:pending")
 
 
-def test_the_clock_has_a_row_for_each_schedule_of_all_queues(server):
+def test_time_page_has_a_row_for_each_schedule_of_all_queues(server):
     with EchoMQ(server.url, queues=["a", "b"]) as mq:
         job, names = mq.job(name="charge")(charge), [f"s{n:02}" for n in range(26)]
         for n, name in enumerate(names):
@@ -169,14 +169,14 @@ def test_the_clock_has_a_row_for_each_schedule_of_all_queues(server):
     ("value", "shown"),
     [(0.01275, 'max="1"></progress> 1%'), (0.29, "> 29%"), (40, 'max="100"></progress> 40<'), (5000, ">5000<")],
 )
-def test_progress_is_a_bar(mq, queue, job, value, shown):
+def test_numeric_progress_is_shown_as_a_progress_bar(mq, queue, job, value, shown):
     sent = job.enqueue(1)
     mq.run(jobs.claim(queue))
     mq.run(admin.update_progress(queue, sent.id, str(value), number=True))
     assert all(shown in show(mq, path).source for path in ("", "jobs", f"job?id={sent.id}"))
 
 
-def test_a_parent_shows_where_results_go_and_what_they_are(mq, queue, job):
+def test_parent_page_shows_the_results_placeholder_and_child_results(mq, queue, job):
     @mq.job(name="total", queue="later")
     def total(parts: list[str]) -> None: ...
 
@@ -188,7 +188,7 @@ def test_a_parent_shows_where_results_go_and_what_they_are(mq, queue, job):
     assert "paid" not in show(mq, f"job?id={parent.id}", mask=lambda *_: "*").text
 
 
-def test_a_copys_arguments_are_changed_by_name(mq, job):
+def test_changed_copy_form_edits_positional_arguments_by_name(mq, job):
     sent = job.enqueue(17, "4242", note="a")
     kill_next(mq, "Refused")
     question = show(mq, f"job?id={sent.id}").press("Run a changed copy")
@@ -200,6 +200,6 @@ def test_a_copys_arguments_are_changed_by_name(mq, job):
     assert [(each.args, each.kwargs) for each in mq.inspect.jobs(state="pending")] == [((18,), {"note": "b"})]
 
 
-def test_a_name_may_wrap_between_its_parts(mq, job):
+def test_dotted_job_name_can_wrap_after_each_dot(mq, job):
     job.enqueue(1)
     assert "shop.<wbr>charge" in show(mq, "jobs").source

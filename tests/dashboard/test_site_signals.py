@@ -24,7 +24,7 @@ def post(mq, job, path="ask", form=None, *, may_write=True, **more):
     return Seen(Site(mq), f"/q/{path}?{query}", form or {}, may_write=may_write)
 
 
-def test_a_wrong_value_can_be_corrected_and_no_value_is_logged(mq, caplog):
+def test_invalid_signal_value_can_be_corrected_and_values_are_not_logged(mq, caplog):
     caplog.set_level(logging.INFO, "echomq.dashboard")
     (job,) = orders(mq, "signal")
     wrong = post(mq, job).press("Send the signal", json=['{"card": "<i>4111</i>"}'])
@@ -38,7 +38,7 @@ def test_a_wrong_value_can_be_corrected_and_no_value_is_logged(mq, caplog):
     assert result_of(mq, job) == PAYMENT
 
 
-def test_nothing_is_sent_by_a_reader_from_an_address_or_without_the_codec(mq, server):
+def test_signal_is_refused_for_read_only_users_url_values_or_a_missing_codec(mq, server):
     (job,) = orders(mq, "signal")
     assert post(mq, job, "act", {"json": [VALUE]}, may_write=False).status == 403
     assert post(mq, job, "act", json=VALUE).status == 400
@@ -48,7 +48,7 @@ def test_nothing_is_sent_by_a_reader_from_an_address_or_without_the_codec(mq, se
     assert job.info().waits_for == f"signal:{NAME}"
 
 
-def test_a_malformed_wait_is_refused_and_many_names_are_folded(mq):
+def test_invalid_waits_for_filter_returns_400_and_long_wait_lists_are_shortened(mq):
     orders(mq, *(f"nap:{n}" for n in range(6)))
     page = show(mq, "jobs?waits_for=paid")
     assert (page.status, "signal:paid" in page.text) == (400, True)

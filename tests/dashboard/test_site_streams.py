@@ -26,7 +26,7 @@ def page_of_a_dead_job(mq: EchoMQ, items: list[Any]) -> str:
     return f"job?id={job.id}"
 
 
-def test_items_are_text_behind_the_mask_of_the_result(server, queue) -> None:
+def test_stream_items_are_html_escaped_and_masked_like_the_result(server, queue) -> None:
     with EchoMQ(server.url, default_queue=queue) as mq:
         path = page_of_a_dead_job(mq, ["</pre><blink>", "card-4111"])
         page = show(mq, path)
@@ -36,14 +36,14 @@ def test_items_are_text_behind_the_mask_of_the_result(server, queue) -> None:
         assert ("blink" in masked.text, "card-4111" in masked.source) == (True, False)
 
 
-def test_what_a_codec_has_encoded_stays_closed(server, queue) -> None:
+def test_codec_encoded_items_are_hidden_unless_decode_is_enabled(server, queue) -> None:
     with EchoMQ(server.url, default_queue=queue, codec=Reversing()) as mq:
         path = page_of_a_dead_job(mq, ["card-4111"])
         assert "(encoded)" in show(mq, path).text
         assert '["card-4111"]' in show(mq, path, decode=True).text
 
 
-def test_only_the_first_items_are_shown(server, queue) -> None:
+def test_large_stream_shows_only_its_first_items(server, queue) -> None:
     with EchoMQ(server.url, default_queue=queue) as mq:
         page = show(mq, page_of_a_dead_job(mq, ["x" * 400_000, "second item"]))
         assert ("First items" in page.text, "second item" in page.text) == (True, False)
@@ -62,7 +62,7 @@ def test_items_are_joined_if_all_are_text(server, queue, items, shown) -> None:
         assert shown in open_boxes(show(mq, page_of_a_dead_job(mq, items)).source)
 
 
-def test_a_result_opens_as_text_only_if_the_job_is_known_to_yield(server, queue) -> None:
+def test_result_is_joined_as_text_only_if_the_job_is_known_to_yield(server, queue) -> None:
     def yields() -> Iterator[str]:
         yield from ("green ", "tea")
 

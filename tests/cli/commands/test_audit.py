@@ -11,7 +11,7 @@ from echomq.protocol.verbs import lanes
 ACME = lanes.lane_id("acme")
 
 
-def test_a_sound_queue_has_no_breach(run_cli: Any, shop: Any) -> None:
+def test_audit_of_a_consistent_queue_reports_no_problems(run_cli: Any, shop: Any) -> None:
     shop.dead()
     shop.hold()
     shop.put()
@@ -22,7 +22,7 @@ def test_a_sound_queue_has_no_breach(run_cli: Any, shop: Any) -> None:
     assert run_cli("audit", shop.queue, "--json").json == {"queue": shop.queue, "breaches": []}
 
 
-def test_counts_that_do_not_add_up_are_reported_and_mended(run_cli: Any, shop: Any) -> None:
+def test_wrong_lane_counts_are_reported_and_repaired_with_mend_flag(run_cli: Any, shop: Any) -> None:
     shop.lane("acme")
     shop.raw.execute("HSET", shop.keys.gactive, ACME, 5)
     shop.raw.execute("DEL", shop.keys.ring)
@@ -39,7 +39,7 @@ def test_counts_that_do_not_add_up_are_reported_and_mended(run_cli: Any, shop: A
 
 
 @pytest.mark.leaves_unsound("a job in two places")
-def test_what_cannot_be_mended_is_left_and_reported(run_cli: Any, shop: Any) -> None:
+def test_unrepairable_problem_is_reported_and_exits_1(run_cli: Any, shop: Any) -> None:
     job_id = shop.put()
     shop.raw.execute("ZADD", shop.keys.dead, 0, job_id)
     result = run_cli("audit", shop.queue, "--mend", "--json")

@@ -34,7 +34,7 @@ def echomq(*argv: str, **environment: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.slow
-def test_a_line_a_scenario_and_a_total(server: Server) -> None:
+def test_output_has_one_line_per_scenario_and_a_total(server: Server) -> None:
     done = echomq(server.url)
     assert done.returncode == 0, done.stderr
     *lines, total = done.stdout.splitlines()
@@ -51,7 +51,7 @@ def test_a_line_a_scenario_and_a_total(server: Server) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_run_that_is_ended_takes_away_what_it_wrote(server: Server, number: signal.Signals) -> None:
+def test_run_stopped_by_a_signal_deletes_its_keys(server: Server, number: signal.Signals) -> None:
     argv = unfinished_run(server.url)
     with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as running:
         assert running.stdout is not None
@@ -64,7 +64,7 @@ def test_a_run_that_is_ended_takes_away_what_it_wrote(server: Server, number: si
         assert set(all_keys(client)) == {"{emq}:version"}
 
 
-def test_json_is_one_object_and_only_names_the_scenarios(run_cli: Any) -> None:
+def test_json_output_lists_the_scenarios_selected_with_only(run_cli: Any) -> None:
     done = run_cli("conformance", "--json", "--only", "stale", "--only", "claim")
     assert done.code == 0, done.err
     read: dict[str, Any] = json.loads(done.out)
@@ -93,7 +93,7 @@ def test_json_is_one_object_and_only_names_the_scenarios(run_cli: Any) -> None:
         (("unix:///nowhere/s",), 1, "echomq: "),
     ],
 )
-def test_an_error_is_one_sentence_and_an_exit_code(
+def test_errors_print_a_message_without_traceback_and_exit_nonzero(
     run_cli: Any, argv: tuple[str, ...], code: int, message: str
 ) -> None:
     done = run_cli("conformance", *argv)
@@ -113,7 +113,7 @@ def test_wire_6_needs_the_module_and_auto_does_not(run_cli: Any, start_server: C
     assert ", wire 4: 1 ok" in done.out
 
 
-def test_a_failure_is_a_line_with_what_was_seen_and_exit_code_1(
+def test_failed_scenario_prints_the_observed_result_and_exits_1(
     server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     damage(monkeypatch, next(each for each in BREAKS if each.rule == "complete asks for the token"))
@@ -132,7 +132,7 @@ def test_a_failure_is_a_line_with_what_was_seen_and_exit_code_1(
     assert re.sub(r"JOB\w{11}", "", read["scenarios"][1]["seen"]) in re.sub(r"JOB\w{11}", "", second)
 
 
-def test_another_fence_is_an_option(run_cli: Any, server: Server) -> None:
+def test_fence_option_accepts_a_server_with_another_version_key(run_cli: Any, server: Server) -> None:
     with server.client() as client:
         client.execute("SET", "{emq}:version", "theirs:1.0.0")
     done = run_cli("conformance", server.url, "--only", "fence")
@@ -142,7 +142,7 @@ def test_another_fence_is_an_option(run_cli: Any, server: Server) -> None:
 
 
 @pytest.mark.slow
-def test_without_a_server_it_is_the_embedded_one() -> None:
+def test_embedded_server_is_used_when_no_url_is_given() -> None:
     with folder("c") as home:
         environment = {"ECHOMQ_HOME": str(home), "ECHOMQ_IDLE_SECONDS": IDLE, "ECHOMQ_URL": ""}
         done = echomq("--only", "claim", "--only", "resubscribe", **environment)

@@ -61,7 +61,7 @@ def test_large_and_binary_keys_of_every_type_are_copied_with_their_expiries(run_
         assert (raw.execute("KEYS", "{emq}:node:*"), raw.execute("HEXISTS", "{emq}:queues", shop.queue)) == ([], 1)
 
 
-def test_named_queues_warn_of_flows_and_the_audit_finds_a_missing_child(run_cli, server, other):
+def test_copying_only_part_of_a_flow_warns_and_exits_3(run_cli, server, other):
     with EchoMQ(server.url) as mq:
         chain(*(mq.remote("step", queue=name).s() for name in ("first", "last"))).enqueue()
     assert run_cli("copy", "lats", "--to", other.url).code == 2
@@ -107,7 +107,7 @@ def test_a_copy_that_fails_can_be_restarted(run_cli, shop, server, other, at_ste
     assert contents(other) == contents(server)
 
 
-def test_a_key_that_expires_meanwhile_is_no_change(run_cli, shop, other, at_step):
+def test_key_that_expires_during_the_copy_does_not_fail_it(run_cli, shop, other, at_step):
     shop.put()
     key = keys(shop.queue).limiter
     at_step["copying"] = lambda: shop.raw.execute("SET", key, 1, "PX", 100)
@@ -116,7 +116,7 @@ def test_a_key_that_expires_meanwhile_is_no_change(run_cli, shop, other, at_step
 
 
 @pytest.mark.slow
-def test_a_backup_of_a_cluster_in_a_folder_is_restored(run_cli, cluster, other):
+def test_cluster_can_be_backed_up_to_a_folder_and_restored(run_cli, cluster, other):
     queues = [cluster.queue_on(primary) for primary in cluster.primaries]
     with EchoMQ(cluster.url) as mq:
         sent = [mq.remote("echo", queue=name).enqueue(name) for name in queues]

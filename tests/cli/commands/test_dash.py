@@ -37,7 +37,7 @@ def started(tmp_path, server, queue, monkeypatch):
     return start
 
 
-def test_without_an_app_it_opens_and_can_be_read_only(started, queue):
+def test_read_only_dash_opens_the_browser_and_refuses_actions(started, queue):
     with started(*DASH, "--read-only", "--open") as (process, url):
         process.expect(f"opened {url}")
         wait_until(lambda: queue.encode() in over_http(url).body, what="the page has its numbers")
@@ -46,7 +46,7 @@ def test_without_an_app_it_opens_and_can_be_read_only(started, queue):
 
 
 @pytest.mark.slow
-def test_with_a_password_it_logs_who_did_what(started, queue, tmp_path):
+def test_password_file_requires_login_and_actions_log_the_user(started, queue, tmp_path):
     (tmp_path / "secret").write_text("sesame\n")
     with started(*DASH, "tasks:mq", "--password-file", "secret", stop=signal.SIGTERM) as (process, url):
         assert over_http(url).status == 401
@@ -57,7 +57,7 @@ def test_with_a_password_it_logs_who_did_what(started, queue, tmp_path):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le"])
-def test_a_byte_order_mark_is_no_part_of_the_password(tmp_path, encoding):
+def test_byte_order_mark_is_stripped_from_the_password_file(tmp_path, encoding):
     (tmp_path / "secret").write_bytes("\ufeffsésame\r\n".encode(encoding))
     assert _password(tmp_path / "secret") == "sésame".encode()
 
@@ -67,7 +67,7 @@ def test_a_byte_order_mark_is_no_part_of_the_password(tmp_path, encoding):
     [("sésame".encode("cp1252"), "as UTF-8"), ("sesame".encode("utf-16-le"), "as UTF-8"), (b"x" * 20_000, "16,384")],
     ids=["cp1252", "no mark", "long"],
 )
-def test_a_password_that_nobody_could_type_is_refused(run_cli, tmp_path, monkeypatch, data, says):
+def test_non_utf8_or_oversized_password_file_exits_2(run_cli, tmp_path, monkeypatch, data, says):
     monkeypatch.setattr("echomq.dashboard.server.serving", lambda *_: pytest.fail("it would listen"))
     (tmp_path / "secret").write_bytes(data)
     result = run_cli("dash", "--password-file", str(tmp_path / "secret"))
@@ -75,7 +75,7 @@ def test_a_password_that_nobody_could_type_is_refused(run_cli, tmp_path, monkeyp
 
 
 @pytest.mark.chaos
-def test_make_dash_opens_the_shop(started):
+def test_make_dash_serves_the_sample_shop_and_opens_the_browser(started):
     program = f"import sys; sys.path.append({str(ROOT / 'tests')!r}); from support import shop; shop.main()"
     with started("-c", program) as (process, url):
         process.expect(f"opened {url}")
@@ -93,7 +93,7 @@ def test_make_dash_opens_the_shop(started):
         (("tasks:mq", "--fence", "x"), "leave out --fence"),
     ],
 )
-def test_bad_options_are_refused_before_it_listens(run_cli, tmp_path, monkeypatch, options, says):
+def test_bad_options_exit_2_before_listening(run_cli, tmp_path, monkeypatch, options, says):
     monkeypatch.setattr("echomq.dashboard.server.serving", lambda *_: pytest.fail("it would listen"))
     monkeypatch.chdir(tmp_path)
     (tmp_path / "empty").write_text("\n")
@@ -102,7 +102,7 @@ def test_bad_options_are_refused_before_it_listens(run_cli, tmp_path, monkeypatc
     assert says in result.err
 
 
-def test_a_port_in_use_is_one_sentence(run_cli):
+def test_port_in_use_exits_1_with_a_hint(run_cli):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         result = run_cli("dash", "--port", str(taken.getsockname()[1]))
     assert result.code == 1

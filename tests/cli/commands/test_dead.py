@@ -34,7 +34,7 @@ def dead_jobs(shop: Any) -> dict[str, str]:
     return made
 
 
-def test_the_dead_are_listed_with_how_they_died(run_cli: Any, shop: Any, dead_jobs: dict[str, str]) -> None:
+def test_dead_jobs_are_listed_with_error_and_time_of_death(run_cli: Any, shop: Any, dead_jobs: dict[str, str]) -> None:
     reply = run_cli("dead", shop.queue, "--json").json
     assert ids(reply) == list(dead_jobs.values())
     assert reply["total"] == 4
@@ -58,7 +58,7 @@ def test_the_dead_are_listed_with_how_they_died(run_cli: Any, shop: Any, dead_jo
         (("--name", "nobody"), []),
     ],
 )
-def test_filters_mean_the_same_for_the_list_and_for_the_actions(
+def test_filters_select_the_same_jobs_for_listing_and_purge(
     argv: tuple[str, ...], expected: list[str], run_cli: Any, shop: Any, dead_jobs: dict[str, str]
 ) -> None:
     meant = [dead_jobs[name] for name in expected]
@@ -70,7 +70,7 @@ def test_filters_mean_the_same_for_the_list_and_for_the_actions(
         assert shop.row(job_id) == {}
 
 
-def test_dead_jobs_are_retried_after_a_yes(run_cli: Any, shop: Any, dead_jobs: dict[str, str]) -> None:
+def test_retry_acts_only_after_confirmation(run_cli: Any, shop: Any, dead_jobs: dict[str, str]) -> None:
     result = run_cli("dead", shop.queue, "--retry", "--name", "send", answer="\n")
     assert result.code == 1
     assert f"Retry 3 dead jobs of queue {shop.queue} named 'send'?" in result.err
@@ -82,7 +82,7 @@ def test_dead_jobs_are_retried_after_a_yes(run_cli: Any, shop: Any, dead_jobs: d
 
 
 @pytest.mark.parametrize("action", ["--retry", "--purge"])
-def test_a_job_that_lives_again_while_the_question_stands_is_left_alone(
+def test_job_retried_elsewhere_during_the_prompt_is_skipped(
     action: str, run_cli: Callable[..., Any], shop: Any, dead_jobs: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Slow(io.StringIO):
@@ -101,7 +101,7 @@ def test_a_job_that_lives_again_while_the_question_stands_is_left_alone(
 
 
 @pytest.mark.slow
-def test_more_than_a_page_is_purged(run_cli: Any, shop: Any) -> None:
+def test_purge_deletes_more_than_one_page_of_jobs(run_cli: Any, shop: Any) -> None:
     shop.dead()
     # As another client's dead jobs: 1,200 rows at once.
     for job_id in [mint() for _ in range(1_200)]:
@@ -124,7 +124,7 @@ def test_no_prompt_without_dead_jobs(run_cli: Any, shop: Any) -> None:
 
 
 @pytest.mark.parametrize("span", ["2", "two hours", "-1h", "1y", "", "99999999999999w"])
-def test_a_duration_that_cannot_be_read_is_one_sentence(
+def test_invalid_older_than_exits_2_and_deletes_nothing(
     span: str, run_cli: Any, shop: Any, dead_jobs: dict[str, str]
 ) -> None:
     result = run_cli("dead", shop.queue, "--purge", "--yes", "--older-than", span)
@@ -138,7 +138,9 @@ def test_retry_and_purge_cannot_be_combined(run_cli: Any, shop: Any, dead_jobs: 
     assert len(shop.members(shop.keys.dead)) == 4
 
 
-def test_without_a_queue_all_are_listed_but_none_is_changed(run_cli: Any, shop: Any, dead_jobs: dict[str, str]) -> None:
+def test_without_a_queue_dead_jobs_are_listed_but_purge_is_refused(
+    run_cli: Any, shop: Any, dead_jobs: dict[str, str]
+) -> None:
     assert run_cli("dead", "--purge", "--yes").code == 2
     assert all(text in run_cli("dead").out for text in (shop.queue, "of 4 dead jobs", *dead_jobs.values()))
     assert {job["queue"] for job in json.loads(run_cli("dead", "--json").out)["jobs"]} == {shop.queue}

@@ -78,7 +78,7 @@ def spend_rate(shop: Any) -> str:
 
 
 @pytest.mark.parametrize("hold", [pause_lane, fill_lanes, pause_queue, reach_ceiling, spend_rate])
-def test_a_blocked_backlog_is_seen_with_the_reason(
+def test_blocked_jobs_are_reported_with_the_reason(
     hold: Callable[[Any], str], run_cli: Any, shop: Any, stopped_clock: Any
 ) -> None:
     shop.run(workers.beat(shop.queue, "w", b"{}"))
@@ -95,7 +95,7 @@ def test_a_blocked_backlog_is_seen_with_the_reason(
     assert result.removeprefix("paused, ") in health.out
 
 
-def test_the_oldest_is_of_what_can_be_claimed(run_cli: Any, shop: Any) -> None:
+def test_oldest_job_statistic_ignores_blocked_jobs(run_cli: Any, shop: Any) -> None:
     pause_lane(shop)
     claimable = shop.put()
     each = seen(run_cli, shop.queue)
@@ -154,7 +154,7 @@ def test_a_worker_that_is_silent_for_longer_than_its_lease_is_not_alive(
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_leases_that_lapsed_are_unhealthy_long_before_anything_else_is(run_cli: Any, shop: Any) -> None:
+def test_expired_leases_make_health_exit_4_despite_a_live_worker(run_cli: Any, shop: Any) -> None:
     lapse(shop)
     shop.run(workers.beat(shop.queue, "other", b"{}"))
     result = run_cli("health", shop.queue)
@@ -165,7 +165,7 @@ def test_leases_that_lapsed_are_unhealthy_long_before_anything_else_is(run_cli: 
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_leases_that_lapsed_are_named_while_nobody_serves_the_queue(run_cli: Any, shop: Any) -> None:
+def test_expired_leases_are_reported_when_no_worker_is_alive(run_cli: Any, shop: Any) -> None:
     lapse(shop, 1)
     frozen(shop, silent_ms=45_000)
     result = run_cli("health", shop.queue)
@@ -197,7 +197,7 @@ if __name__ == "__main__":
 
 @pytest.mark.slow
 @pytest.mark.deadline(90)
-def test_a_worker_that_is_frozen_is_silent_and_its_lapse_is_named(
+def test_frozen_worker_is_listed_as_silent_and_its_expired_lease_is_reported(
     run_cli: Any, shop: Any, server: Any, tmp_path: Path
 ) -> None:
     (tmp_path / "tasks.py").write_text(TASKS.format(url=server.url, queue=shop.queue))
@@ -218,7 +218,9 @@ def test_a_worker_that_is_frozen_is_silent_and_its_lapse_is_named(
         worker.wait()
 
 
-def test_dead_jobs_that_pile_up_are_named(run_cli: Any, shop: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_dead_jobs_are_reported_but_health_exits_0(
+    run_cli: Any, shop: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("echomq.protocol.views.queue_view.MANY_DEAD", 2)
     shop.dead()
     shop.dead()

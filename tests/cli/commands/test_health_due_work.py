@@ -25,7 +25,9 @@ def page(mq: EchoMQ, text: str, path: str = "/") -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("idle_queues", [0, 9])
-def test_timed_out_threads_in_every_slot(run_cli: Any, server: Server, queue: str, idle_queues: int) -> None:
+def test_worker_with_timed_out_threads_in_every_slot_is_reported_as_stuck(
+    run_cli: Any, server: Server, queue: str, idle_queues: int
+) -> None:
     others, release = [f"{queue}-{n}" for n in range(idle_queues)], Event()
     with EchoMQ(server.url, default_queue=queue, queues=others) as mq:
         hang = mq.job(name="hang", timeout=0.01, max_attempts=1)(lambda: release.wait())
@@ -51,7 +53,7 @@ def test_timed_out_threads_in_every_slot(run_cli: Any, server: Server, queue: st
             running.join()
 
 
-def test_a_pause_or_one_worker_that_is_only_busy_keeps_a_queue_healthy(run_cli: Any, shop: Any) -> None:
+def test_stuck_worker_is_not_unhealthy_if_another_is_busy_or_the_queue_is_paused(run_cli: Any, shop: Any) -> None:
     def beat(name: str, **info: object) -> None:
         shop.run(workers.beat(shop.queue, name, json.dumps({"concurrency": 2, **info})))
 
@@ -66,7 +68,9 @@ def test_a_pause_or_one_worker_that_is_only_busy_keeps_a_queue_healthy(run_cli: 
     assert run_cli("health").code == 0
 
 
-def test_a_server_that_has_refused_a_job(run_cli: Any, start_server: Callable[..., Server]) -> None:
+def test_full_server_makes_health_exit_5_until_memory_is_freed(
+    run_cli: Any, start_server: Callable[..., Server]
+) -> None:
     server = start_server()
     with EchoMQ(server.url) as mq, server.client() as raw:
         raw.execute("CONFIG", "SET", "maxmemory", "8mb")
@@ -85,7 +89,7 @@ def test_a_server_that_has_refused_a_job(run_cli: Any, start_server: Callable[..
         assert run_cli("health", "--url", server.url).code == 0
 
 
-def test_a_full_server_without_queues(run_cli: Any, start_server: Callable[..., Server]) -> None:
+def test_full_server_without_queues_makes_health_exit_5(run_cli: Any, start_server: Callable[..., Server]) -> None:
     server = start_server()
     with EchoMQ(server.url) as mq, server.client() as raw:
         assert mq.inspect.queues() == []

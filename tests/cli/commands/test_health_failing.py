@@ -24,7 +24,7 @@ def failing(run_cli: Any) -> Any:
     return run_cli("health", "--json").json["queues"][0]["failing"]
 
 
-def test_the_first_failure_shows_everywhere_and_the_exit_code_stays(run_cli: Any, shop: Any) -> None:
+def test_retrying_job_is_shown_by_health_queues_and_stats_with_exit_0(run_cli: Any, shop: Any) -> None:
     shop.later()
     job_id = fail(shop, shop.hold("call"))
     for command in (["health"], ["queues"], ["stats"], ["stats", shop.queue]):
@@ -35,7 +35,7 @@ def test_the_first_failure_shows_everywhere_and_the_exit_code_stays(run_cli: Any
     assert run_cli("queues", "--json").json["queues"][0]["failing"] == 1
 
 
-def test_the_job_that_failed_most_is_named_and_listed_first(run_cli: Any, shop: Any) -> None:
+def test_job_with_most_failures_is_shown_in_health_and_listed_first(run_cli: Any, shop: Any) -> None:
     worst = fail(shop, run_again(shop, fail(shop, shop.hold())), "OSError: \x1b[2Jagain\nmore")
     other = fail(shop, shop.hold())
     (line,) = run_cli("health").lines
@@ -45,7 +45,7 @@ def test_the_job_that_failed_most_is_named_and_listed_first(run_cli: Any, shop: 
 
 
 @pytest.mark.parametrize("end", ["completed", "dead", "reprocessed", "removed"])
-def test_it_shows_while_it_runs_again_and_not_after_its_end(run_cli: Any, shop: Any, end: str) -> None:
+def test_job_counts_as_failing_until_it_completes_dies_or_is_removed(run_cli: Any, shop: Any, end: str) -> None:
     held = run_again(shop, fail(shop, shop.hold()))
     assert failing(run_cli) == 1
     if end == "completed":
@@ -59,7 +59,7 @@ def test_it_shows_while_it_runs_again_and_not_after_its_end(run_cli: Any, shop: 
     assert failing(run_cli) == 0
 
 
-def test_a_queue_keeps_track_of_a_bounded_number(run_cli: Any, shop: Any) -> None:
+def test_at_most_200_failing_jobs_are_tracked_per_queue(run_cli: Any, shop: Any) -> None:
     for _ in range(205):
         fail(shop, shop.hold())
     assert "200+ retrying" in run_cli("health").out

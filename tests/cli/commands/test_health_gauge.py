@@ -43,13 +43,15 @@ SCENES: dict[str, tuple[Callable[[Any], object], int, list[str]]] = {
 
 @pytest.mark.parametrize("scene", SCENES)
 @pytest.mark.usefixtures("stopped_clock")
-def test_a_queue(run_cli: Any, shop: Any, cli_server: Server, scene: str) -> None:
+def test_problem_gauge_matches_the_health_exit_code(run_cli: Any, shop: Any, cli_server: Server, scene: str) -> None:
     build, code, found = SCENES[scene]
     build(shop)
     assert (run_cli("health").code, raised(cli_server.url)) == (code, [(shop.queue, each) for each in found])
 
 
-def test_late_work(run_cli: Any, shop: Any, cli_server: Server, stopped_clock: Any) -> None:
+def test_overdue_scheduled_job_sets_the_late_gauge_and_exits_4(
+    run_cli: Any, shop: Any, cli_server: Server, stopped_clock: Any
+) -> None:
     shop.later(1_000)
     stopped_clock.set(later := shop.raw.now_ms() + 2 * LATE_MS)
     wait_until(lambda: shop.raw.now_ms() == later)  # the server may answer once more with the time that it has cached
@@ -58,7 +60,7 @@ def test_late_work(run_cli: Any, shop: Any, cli_server: Server, stopped_clock: A
 
 
 @pytest.mark.leaves_unsound("a key of the wrong type")
-def test_a_queue_that_cannot_be_read(run_cli: Any, shop: Any, cli_server: Server) -> None:
+def test_unreadable_queue_sets_the_unreadable_gauge_and_exits_1(run_cli: Any, shop: Any, cli_server: Server) -> None:
     shop.later()
     shop.raw.execute("SET", keys("broken").dead, "in the way")
     shop.run(admin.pause_queue("broken"))
@@ -66,7 +68,9 @@ def test_a_queue_that_cannot_be_read(run_cli: Any, shop: Any, cli_server: Server
 
 
 @pytest.mark.parametrize("queue", ["", "mail"])
-def test_a_full_server_with_a_queue_or_none(run_cli: Any, start_server: Callable[..., Server], queue: str) -> None:
+def test_full_server_sets_the_server_full_gauge_and_exits_5(
+    run_cli: Any, start_server: Callable[..., Server], queue: str
+) -> None:
     server = start_server()
     if queue:
         with EchoMQ(server.url) as mq:

@@ -42,7 +42,7 @@ def test_a_job_is_found_by_its_own_id(run_cli: Any, shop: Any) -> None:
     assert (result.code, "nor is it the own id of a job" in " ".join(result.err.split())) == (2, True)
 
 
-def test_a_shared_child_names_all_its_parents(run_cli: Any, shop: Any) -> None:
+def test_shared_child_lists_its_additional_parents(run_cli: Any, shop: Any) -> None:
     first, second, child = mint(), mint(), mint()
     leader = flows.Node(shop.queue, first, b"p", (flows.Node(shop.queue, child, b"c"),))
     shop.run(flows.add_bulk([leader, flows.Node(shop.queue, second, b"p", shares_child=True)]))
@@ -50,7 +50,7 @@ def test_a_shared_child_names_all_its_parents(run_cli: Any, shop: Any) -> None:
     assert (seen["further parents"], "also" in seen) == (f"{second} in queue {shop.queue}", False)
 
 
-def test_the_options_of_its_send_are_shown(run_cli: Any, shop: Any) -> None:
+def test_send_options_are_shown(run_cli: Any, shop: Any) -> None:
     options = {"max_attempts": 1_200, "timeout_ms": 90_000, "result_ttl_ms": 0, "expires_ms": 4_102_444_800_000}
     shop.run(jobs.enqueue(shop.queue, job_id := mint(), json.dumps({"v": 1, "job": "send", **options})))
     seen = facts(run_cli("job", job_id))
@@ -60,7 +60,7 @@ def test_the_options_of_its_send_are_shown(run_cli: Any, shop: Any) -> None:
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_everything_about_an_active_job(run_cli: Any, shop: Any) -> None:
+def test_active_job_shows_its_worker_progress_and_log_but_hides_arguments(run_cli: Any, shop: Any) -> None:
     shop.put("send", "secret@example.org", subject="hush")
     job = shop.run(jobs.claim(shop.queue, lease_ms=60_000))
     assert job is not None
@@ -96,7 +96,7 @@ def test_everything_about_an_active_job(run_cli: Any, shop: Any) -> None:
     assert "first" not in run_cli("job", job.id, "--logs", "1").out
 
 
-def test_the_flow_of_a_parent_and_of_its_children(run_cli: Any, shop: Any, queue: str) -> None:
+def test_flow_parent_shows_its_children_and_children_show_their_parent(run_cli: Any, shop: Any, queue: str) -> None:
     parent, done, ignored, open_ = (mint() for _ in range(4))
     elsewhere = f"{queue}-elsewhere"
     children = (
@@ -125,7 +125,7 @@ def test_the_flow_of_a_parent_and_of_its_children(run_cli: Any, shop: Any, queue
     assert facts(run_cli("job", ignored))["parent"] == f"{parent}, which ignores its death"
 
 
-def test_a_job_that_is_done_is_known_by_the_result_it_left(run_cli: Any, shop: Any) -> None:
+def test_job_with_only_a_stored_result_is_shown_as_completed(run_cli: Any, shop: Any) -> None:
     job_id = mint()
     shop.put()
     shop.raw.execute("SET", shop.keys.job(job_id) + ":result", '{"sum": 5}', "PX", 60_000)
@@ -148,7 +148,9 @@ def test_a_dead_job_is_shown_with_its_whole_error_and_is_retried(run_cli: Any, s
 
 
 @pytest.mark.parametrize(("children", "left"), [(1, "its child is"), (2, "its 2 children are")])
-def test_a_parent_of_open_children_waits_again(run_cli: Any, shop: Any, queue: str, children: int, left: str) -> None:
+def test_retried_parent_with_unfinished_children_awaits_them_again(
+    run_cli: Any, shop: Any, queue: str, children: int, left: str
+) -> None:
     parent, *ids = (mint() for _ in range(children + 1))
     shop.run(flows.add(flows.Node(queue, parent, b"{}", tuple(flows.Node(queue, each, b"{}") for each in ids))))
     for argv in ((), ("--json",)):
@@ -163,14 +165,14 @@ def test_a_parent_of_open_children_waits_again(run_cli: Any, shop: Any, queue: s
             )
 
 
-def test_only_a_dead_job_is_retried(run_cli: Any, shop: Any) -> None:
+def test_retry_of_a_job_that_is_not_dead_exits_1(run_cli: Any, shop: Any) -> None:
     job_id = shop.later()
     result = run_cli("job", job_id, "--retry")
     assert result.code == 1
     assert result.err == (f"echomq: job {job_id} of queue {shop.queue} is scheduled: only a dead job can be retried\n")
 
 
-def test_a_scheduled_job_is_made_to_run_now(run_cli: Any, shop: Any) -> None:
+def test_promote_makes_a_scheduled_job_due_now(run_cli: Any, shop: Any) -> None:
     job_id = shop.later()
     assert run_cli("job", job_id, "--promote").code == 0
     assert int(shop.raw.execute("ZSCORE", shop.keys.schedule, job_id)) <= shop.raw.now_ms()
@@ -204,7 +206,7 @@ def test_a_cancel_kills_a_pending_job_and_asks_an_active_one_to_stop(run_cli: An
     assert shop.members(shop.keys.active) == [held]
 
 
-def test_one_action_at_a_time(run_cli: Any, shop: Any) -> None:
+def test_conflicting_action_flags_exit_2(run_cli: Any, shop: Any) -> None:
     job_id = shop.put()
     result = run_cli("job", job_id, "--remove", "--cancel")
     assert result.err == "echomq: --remove and --cancel cannot be combined: give one of them\n"

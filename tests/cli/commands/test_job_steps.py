@@ -9,7 +9,7 @@ from support.resuming_order import BILL, ENTRIES, waiting_order
 from support.servers import Server
 
 
-def test_steps_are_listed_and_their_values_only_with_payload(run_cli: Any, cli_server: Server, queue: str) -> None:
+def test_steps_are_listed_but_their_values_need_the_payload_flag(run_cli: Any, cli_server: Server, queue: str) -> None:
     with EchoMQ(cli_server.url, default_queue=queue) as mq:
         job = waiting_order(mq)
     plain, whole = run_cli("job", job.id).out, run_cli("job", job.id, "--payload").out

@@ -18,7 +18,7 @@ def mq(server: Server, queue: str) -> Iterator[EchoMQ]:
 
 
 @pytest.mark.parametrize("flag", ["--now", "--promote"])
-def test_run_now_says_how_many_waits_it_ends(flag: str, run_cli: Any, mq: EchoMQ) -> None:
+def test_promote_prompt_counts_the_sleeps_it_will_end(flag: str, run_cli: Any, mq: EchoMQ) -> None:
     @mq.job(name="nap")
     async def nap() -> None:
         await current_job().asleep("night", hours=8)
@@ -32,7 +32,7 @@ def test_run_now_says_how_many_waits_it_ends(flag: str, run_cli: Any, mq: EchoMQ
     assert (sleeper.state(), later.info().attempts) == (State.COMPLETED, 1)
 
 
-def test_a_retry_says_what_it_takes_along_and_what_was_cancelled(run_cli: Any, mq: EchoMQ) -> None:
+def test_retry_prompt_counts_related_flow_jobs_and_cancelled_jobs(run_cli: Any, mq: EchoMQ) -> None:
     top, part = mq.job(name="top")(lambda: None), mq.job(name="part")(lambda: None)
     parent, child = flow(top.s(), [part.s()]).enqueue()
     child.cancel()
@@ -47,12 +47,12 @@ def test_a_retry_says_what_it_takes_along_and_what_was_cancelled(run_cli: Any, m
     assert "took along 1 more dead job of its flow" in run_cli("job", child.id, "--retry").out
 
 
-def test_a_short_name_that_finds_nothing_gets_a_hint(run_cli: Any, shop: Any) -> None:
+def test_name_filter_without_matches_hints_at_the_full_name(run_cli: Any, shop: Any) -> None:
     shop.put("tasks.charge")
     assert "--name takes a job's full name" in run_cli("jobs", "--name", "charge").err
 
 
-def test_lanes_and_schedules_need_no_queue(run_cli: Any, mq: EchoMQ, open_queue: Any) -> None:
+def test_lanes_and_schedules_commands_list_all_queues_by_default(run_cli: Any, mq: EchoMQ, open_queue: Any) -> None:
     other, job = open_queue("other"), mq.job(name="job")(lambda: None)
     job.options(lane="few").enqueue()
     other.lane("many")
@@ -68,13 +68,13 @@ def test_lanes_and_schedules_need_no_queue(run_cli: Any, mq: EchoMQ, open_queue:
     assert run_cli("schedules").lines[-1] == "1 listed, of 1 schedule in all queues"
 
 
-def test_an_action_says_how_it_has_read_the_times(run_cli: Any, shop: Any) -> None:
+def test_action_prompt_and_result_show_the_since_time_in_utc(run_cli: Any, shop: Any) -> None:
     shop.put()
     night = ("jobs", "--since", "2020-01-04 22:00", "--tz", "Europe/Berlin")
     assert "(1 pending) since 2020-01-04 21:00:00 UTC?" in run_cli(*night, "--remove", answer="n\n").err
     assert run_cli(*night, "--retry").lines == ["0 jobs retried (since 2020-01-04 21:00:00 UTC)"]
 
 
-def test_a_star_that_finds_nothing_gets_a_hint(run_cli: Any, shop: Any) -> None:
+def test_error_filter_with_a_wildcard_and_no_matches_prints_a_hint(run_cli: Any, shop: Any) -> None:
     shop.put()
     assert "the whole error of a group" in run_cli("jobs", "--error", "order *", "--remove").err

@@ -18,7 +18,7 @@ def by_text(document: Any) -> dict[str, Any]:
     return {each["text"] or each["lane"]: each for each in document["lanes"]}
 
 
-def test_the_counts_of_every_lane(run_cli: Any, shop: Any) -> None:
+def test_listing_shows_depth_limit_weight_and_pause_of_each_lane(run_cli: Any, shop: Any) -> None:
     oldest = shop.lane("acme")
     for text in ("acme", "acme", "zeta"):
         shop.lane(text)
@@ -43,7 +43,7 @@ def test_the_counts_of_every_lane(run_cli: Any, shop: Any) -> None:
     assert list(by_text(run_cli("lanes", shop.queue, "--most", "1", "--json").json)) == ["acme"]
 
 
-def test_a_paused_lane_is_served_again(run_cli: Any, shop: Any) -> None:
+def test_lane_can_be_paused_and_resumed(run_cli: Any, shop: Any) -> None:
     shop.lane("acme")
     reply = run_cli("lanes", shop.queue, "acme", "--pause", "--json").json
     assert reply == {"queue": shop.queue, "lane": ACME, "action": "pause", "outcome": "paused"}
@@ -53,7 +53,7 @@ def test_a_paused_lane_is_served_again(run_cli: Any, shop: Any) -> None:
     assert shop.raw.execute("LRANGE", shop.keys.ring, 0, -1) == [ACME.encode()]
 
 
-def test_a_limit_and_a_weight_are_set_and_lifted(run_cli: Any, shop: Any) -> None:
+def test_lane_limit_and_weight_can_be_set_and_the_limit_removed(run_cli: Any, shop: Any) -> None:
     shop.lane("acme")
     assert run_cli("lanes", shop.queue, "acme", "--limit", "5", "--json").json["limit"] == 5
     assert shop.raw.execute("HGET", shop.keys.glimit, ACME) == b"5"
@@ -90,7 +90,7 @@ def test_invalid_input_changes_nothing(argv: tuple[str, ...], run_cli: Any, shop
     assert shop.raw.execute("EXISTS", shop.keys.glimit, shop.keys.gweight, shop.keys.paused) == 0
 
 
-def test_an_action_needs_a_lane_that_exists_unless_it_may_be_new(run_cli: Any, shop: Any) -> None:
+def test_action_on_an_unknown_lane_requires_the_new_flag(run_cli: Any, shop: Any) -> None:
     shop.lane("acme")
     result = run_cli("lanes", shop.queue, "--pause")
     assert (result.code, f"echomq lanes {shop.queue} LANE --pause" in result.err) == (2, True)
@@ -102,7 +102,7 @@ def test_an_action_needs_a_lane_that_exists_unless_it_may_be_new(run_cli: Any, s
     assert run_cli("lanes", shop.queue, "").code == 2
 
 
-def test_a_drained_lane_leaves_its_siblings_and_what_is_active(run_cli: Any, shop: Any) -> None:
+def test_drain_spares_active_jobs_and_other_lanes(run_cli: Any, shop: Any) -> None:
     shop.lane("acme")
     held = shop.run(jobs.claim(shop.queue))
     assert held is not None
@@ -117,7 +117,7 @@ def test_a_drained_lane_leaves_its_siblings_and_what_is_active(run_cli: Any, sho
     assert shop.members(shop.keys.lane(lanes.lane_id("zeta"))) == [sibling]
 
 
-def test_many_lanes_are_read_in_steps(run_cli: Any, shop: Any) -> None:
+def test_listing_many_lanes_takes_few_script_calls(run_cli: Any, shop: Any) -> None:
     for n in range(1_300):
         shop.raw.send("HSET", shop.keys.gweight, lanes.lane_id(f"tenant {n}"), 2)
         shop.raw.receive()
@@ -127,7 +127,7 @@ def test_many_lanes_are_read_in_steps(run_cli: Any, shop: Any) -> None:
     assert shop.calls().get("evalsha", 0) < 10
 
 
-def test_a_queue_without_lanes(run_cli: Any, shop: Any) -> None:
+def test_queue_without_lanes_lists_none_and_rejects_a_lane_name(run_cli: Any, shop: Any) -> None:
     shop.put()
     assert run_cli("lanes", shop.queue).lines == [f"0 listed, of 0 lanes in queue {shop.queue} with 0 jobs waiting"]
     result = run_cli("lanes", shop.queue, "acme")
@@ -163,7 +163,7 @@ def limited(server: Any, shop: Any) -> Iterator[Any]:
         ("rate", "50/s", "50/1s", "1/1h", ("50/1s", "1/1h*"), ("a rate of 50/1s", "a rate of 1/1h")),
     ],
 )
-def test_an_operator_overrides_the_code_exempts_and_returns(
+def test_cli_can_override_exempt_from_and_restore_lane_limits_set_in_code(
     word: str, given: str, own: Any, coded: Any, cells: Any, said: Any, run_cli: Any, shop: Any, limited: Any
 ) -> None:
     for text, value, source, cell, sentence in (
@@ -179,7 +179,7 @@ def test_an_operator_overrides_the_code_exempts_and_returns(
         assert (cell in row.split(), legend[:15], len(heading) <= 80) == (True, "* from the code", True)
 
 
-def test_a_spent_rate_and_a_pause_say_when_the_lane_opens(run_cli: Any, shop: Any, limited: Any) -> None:
+def test_rate_limited_or_paused_lane_shows_when_it_reopens(run_cli: Any, shop: Any, limited: Any) -> None:
     def opens() -> tuple[str, int | None]:
         reply = run_cli("lanes", shop.queue, "--json").json
         at_ms = reply["lanes"][0]["opens_ms"]
@@ -202,7 +202,7 @@ def test_a_spent_rate_and_a_pause_say_when_the_lane_opens(run_cli: Any, shop: An
     assert opens()[0].startswith("in ")
 
 
-def test_a_lane_with_only_a_rate_or_an_exemption_is_known(run_cli: Any, shop: Any) -> None:
+def test_lane_with_only_an_exemption_exists_until_the_exemption_is_removed(run_cli: Any, shop: Any) -> None:
     shop.put()
     for name, flag in (("paced", "--rate"), ("free", "--limit")):
         assert run_cli("lanes", shop.queue, lanes.lane_id(name), flag, "exempt", "--new").code == 0

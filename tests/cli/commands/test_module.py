@@ -19,7 +19,7 @@ def echomq(monkeypatch: pytest.MonkeyPatch, *argv: str) -> int:
     return int(ended.value.code or 0)
 
 
-def test_it_prints_one_absolute_path_of_a_file(
+def test_module_path_prints_the_absolute_path_of_the_module_file(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     require_module()
@@ -31,7 +31,7 @@ def test_it_prints_one_absolute_path_of_a_file(
     assert path.is_file()
 
 
-def test_without_a_built_module_it_is_one_sentence_and_exit_code_2(
+def test_module_path_without_a_built_module_exits_2_with_one_line(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     monkeypatch.setattr(module_file, "_FILE", tmp_path / "echomq.so")
@@ -43,7 +43,7 @@ def test_without_a_built_module_it_is_one_sentence_and_exit_code_2(
     assert "wire 4" in result.err
 
 
-def test_its_help_says_how_a_server_is_given_it(
+def test_module_path_help_shows_the_loadmodule_example(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert echomq(monkeypatch, "module", "path", "--help") == 0

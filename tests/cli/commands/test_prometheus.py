@@ -17,7 +17,9 @@ from support.subprocesses import NOTING, Process, cli, python
 from support.web import over_http
 
 
-def test_it_starts_before_its_server_and_stops_on_a_signal(start_server: Callable[..., Server], tmp_path: Path) -> None:
+def test_exporter_starts_while_the_server_is_down_and_stops_on_sigterm(
+    start_server: Callable[..., Server], tmp_path: Path
+) -> None:
     server = start_server()
     server.kill9()
     command = ("-m", "echomq.cli", "prometheus", "tasks:mq", "--port", "0")
@@ -34,7 +36,7 @@ def test_it_starts_before_its_server_and_stops_on_a_signal(start_server: Callabl
 
 
 @pytest.mark.slow
-def test_a_port_in_use_is_one_sentence(server: Server) -> None:
+def test_port_in_use_exits_1_with_one_line(server: Server) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         done = cli("prometheus", "--url", server.url, "--port", str(taken.getsockname()[1]))
     assert (done.returncode, done.stderr.count("\n")) == (1, 1)
@@ -42,7 +44,7 @@ def test_a_port_in_use_is_one_sentence(server: Server) -> None:
 
 
 @pytest.mark.slow
-def test_the_missing_extra_is_named() -> None:
+def test_missing_prometheus_client_exits_2_with_an_install_hint() -> None:
     program = "import sys; sys.modules['prometheus_client'] = None; from echomq.cli import main; main()"
     done = python("-c", program, "prometheus")
     assert (done.returncode, done.stderr.count("\n")) == (2, 1)

@@ -10,7 +10,7 @@ from echomq.identity.minter import mint
 from echomq.protocol.verbs import admin, flows, lanes, metrics, repeat
 
 
-def test_a_paused_queue_is_served_again_after_resume(run_cli: Any, shop: Any) -> None:
+def test_pause_sets_and_resume_clears_the_paused_flag(run_cli: Any, shop: Any) -> None:
     shop.put()
     assert run_cli("pause", shop.queue, "--json").json == {"queue": shop.queue, "outcome": "paused"}
     assert shop.meta() == {"paused": "1"}
@@ -18,7 +18,7 @@ def test_a_paused_queue_is_served_again_after_resume(run_cli: Any, shop: Any) ->
     assert shop.meta() == {}
 
 
-def test_a_queue_that_does_not_exist_yet_is_paused_only_when_reported_that_it_is_new(run_cli: Any, shop: Any) -> None:
+def test_pausing_an_unknown_queue_requires_the_new_flag(run_cli: Any, shop: Any) -> None:
     result = run_cli("pause", shop.queue)
     assert result.code == 2
     assert "nor any other" in result.err
@@ -26,7 +26,7 @@ def test_a_queue_that_does_not_exist_yet_is_paused_only_when_reported_that_it_is
     assert shop.meta() == {"paused": "1"}
 
 
-def test_drain_asks_and_deletes_what_waits_flat(run_cli: Any, shop: Any) -> None:
+def test_drain_asks_first_and_deletes_only_pending_jobs_outside_lanes(run_cli: Any, shop: Any) -> None:
     held, _ = shop.hold()
     doomed = [shop.put() for _ in range(3)]
     later, tenant = shop.later(), shop.lane("acme")
@@ -51,7 +51,7 @@ def test_drain_asks_and_deletes_what_waits_flat(run_cli: Any, shop: Any) -> None
     assert shop.members(shop.keys.lane(lanes.lane_id("acme"))) == [tenant]
 
 
-def test_nobody_is_asked_where_nothing_would_be_deleted(run_cli: Any, shop: Any) -> None:
+def test_drain_does_not_prompt_when_there_is_nothing_to_delete(run_cli: Any, shop: Any) -> None:
     shop.later()
     result = run_cli("drain", shop.queue)
     assert (result.code, result.err) == (0, "")
@@ -72,7 +72,7 @@ def test_obliterate_needs_a_paused_and_idle_queue(run_cli: Any, shop: Any) -> No
 
 
 @pytest.mark.parametrize("answer", ["", "y\n", "yes\n", "Q\n"])
-def test_obliterate_goes_on_only_when_the_name_was_typed(answer: str, run_cli: Any, shop: Any) -> None:
+def test_obliterate_requires_typing_the_queue_name(answer: str, run_cli: Any, shop: Any) -> None:
     shop.put()
     shop.run(repeat.register(shop.queue, "r", every_ms=9_000, template=b"{}", first_run_ms=10**13))
     run_cli("pause", shop.queue)
@@ -86,7 +86,7 @@ def test_obliterate_goes_on_only_when_the_name_was_typed(answer: str, run_cli: A
     assert shop.raw.execute("KEYS", "emq:{*") == []
 
 
-def test_settings_are_shown_changed_and_lifted(run_cli: Any, shop: Any) -> None:
+def test_set_shows_changes_and_clears_queue_settings(run_cli: Any, shop: Any) -> None:
     shop.put()
     none = {"ceiling": None, "rate": None, "rate_period_ms": None, "keep_dead": None, "keep_dead_for_ms": None}
     none |= {"keep_completed": None}
@@ -123,7 +123,9 @@ def test_settings_are_shown_changed_and_lifted(run_cli: Any, shop: Any) -> None:
         ("--keep-dead-for", "99999999999w", "is too long"),
     ],
 )
-def test_a_wrong_setting_changes_none(option: str, value: str, hint: str, run_cli: Any, shop: Any) -> None:
+def test_one_invalid_setting_exits_2_and_applies_no_settings(
+    option: str, value: str, hint: str, run_cli: Any, shop: Any
+) -> None:
     shop.put()
     result = run_cli("set", shop.queue, "--keep-dead-for", "1d", option, value)
     assert result.code == 2
@@ -142,7 +144,7 @@ def test_a_wrong_setting_changes_none(option: str, value: str, hint: str, run_cl
         (("--keep-dead", "2", "--keep-dead-for", "1h"), 2),
     ],
 )
-def test_a_setting_that_deletes_dead_jobs_asks_before_and_says_how_many(
+def test_setting_that_deletes_dead_jobs_prompts_with_their_count(
     limits: tuple[str, ...], doomed: int, run_cli: Any, shop: Any
 ) -> None:
     ids = [shop.dead() for _ in range(3)]
@@ -163,13 +165,15 @@ def test_a_setting_that_deletes_dead_jobs_asks_before_and_says_how_many(
     assert len(shop.members(shop.keys.dead)) == 3 - doomed
 
 
-def test_a_setting_that_deletes_nothing_asks_nothing(run_cli: Any, shop: Any) -> None:
+def test_setting_that_deletes_no_dead_jobs_does_not_prompt(run_cli: Any, shop: Any) -> None:
     shop.dead()
     assert run_cli("set", shop.queue, "--keep-dead", "1", "--keep-dead-for", "1h").err == ""
 
 
 @pytest.mark.parametrize("command", ["drain QUEUE --yes", "job ID --remove", "jobs QUEUE --remove --yes"])
-def test_a_parent_elsewhere_hears_of_a_deleted_child_without_a_worker(run_cli: Any, shop: Any, command: str) -> None:
+def test_deleting_a_child_kills_its_parent_in_another_queue_without_a_worker(
+    run_cli: Any, shop: Any, command: str
+) -> None:
     child = flows.Node(shop.queue, mint(), b"c")
     parent = flows.Node(f"{shop.queue}-parents", mint(), b"p", (child,))
     shop.run(flows.add(parent))

@@ -24,7 +24,7 @@ def by_name(document: Any) -> dict[str, Any]:
     return {each["queue"]: each for each in document["queues"]}
 
 
-def test_an_empty_server_says_so(run_cli: Any) -> None:
+def test_empty_server_reports_no_queues(run_cli: Any) -> None:
     assert run_cli("queues").lines == ["there are no queues on this server"]
     reply = run_cli("queues", "--json").json
     assert set(reply.pop("total").values()) == {0}
@@ -35,7 +35,7 @@ def test_an_empty_server_says_so(run_cli: Any) -> None:
     assert run_cli("health").code == 0
 
 
-def test_every_number_of_a_queue(run_cli: Any, shop: Any) -> None:
+def test_queues_json_counts_the_jobs_in_each_state(run_cli: Any, shop: Any) -> None:
     for _ in range(2):
         shop.dead()
     held, _ = shop.hold()
@@ -64,7 +64,7 @@ def test_every_number_of_a_queue(run_cli: Any, shop: Any) -> None:
     assert (each["late_ms"], each["workers"], each["paused"]) == (0, 0, False)
 
 
-def test_the_oldest_that_waits_may_lie_in_a_lane(run_cli: Any, shop: Any) -> None:
+def test_oldest_pending_job_includes_jobs_in_lanes(run_cli: Any, shop: Any) -> None:
     first = shop.lane("acme")
     shop.put()
     each = by_name(run_cli("queues", "--json").json)[shop.queue]
@@ -72,7 +72,7 @@ def test_the_oldest_that_waits_may_lie_in_a_lane(run_cli: Any, shop: Any) -> Non
     assert each["oldest_age_ms"] >= 0
 
 
-def test_a_full_lane_and_a_paused_one_count_as_waiting_and_not_as_claimable(run_cli: Any, shop: Any) -> None:
+def test_jobs_in_a_paused_lane_count_as_pending_but_not_claimable(run_cli: Any, shop: Any) -> None:
     shop.lane("acme")
     shop.lane("zeta")
     shop.run(lanes.pause(shop.queue, lanes.lane_id("acme")))
@@ -81,7 +81,7 @@ def test_a_full_lane_and_a_paused_one_count_as_waiting_and_not_as_claimable(run_
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_a_schedule_head_in_the_past_is_late_since_its_run_at(run_cli: Any, shop: Any) -> None:
+def test_lateness_is_measured_from_the_due_time_or_the_later_creation_time(run_cli: Any, shop: Any) -> None:
     job_id = shop.later()
     shop.raw.execute("ZADD", shop.keys.schedule, shop.raw.now_ms() - 90_000, job_id)
     # Minted a moment ago: it cannot have been late for longer than it exists.
@@ -92,7 +92,7 @@ def test_a_schedule_head_in_the_past_is_late_since_its_run_at(run_cli: Any, shop
     assert "1m 30s" in run_cli("queues").out
 
 
-def test_a_queue_whose_jobs_wait_for_nobody_is_warned_of(run_cli: Any, shop: Any) -> None:
+def test_queues_warns_of_pending_jobs_without_a_live_worker(run_cli: Any, shop: Any) -> None:
     shop.put()
     result = run_cli("queues")
     assert result.err == f"echomq: queue {shop.queue}: no live worker serves it, and 1 job could start\n"
@@ -107,7 +107,7 @@ def test_a_queue_whose_jobs_wait_for_nobody_is_warned_of(run_cli: Any, shop: Any
 
 
 @pytest.mark.parametrize("name", ODD)
-def test_a_queue_with_an_odd_name_is_found_and_meant(
+def test_commands_accept_queue_names_with_special_characters(
     name: str, run_cli: Any, open_queue: Callable[[str], Any], queue: str
 ) -> None:
     odd, other = open_queue(name), open_queue(queue)
@@ -129,7 +129,7 @@ def test_a_queue_with_an_odd_name_is_found_and_meant(
     assert set(by_name(run_cli("queues", "--json").json)) == {queue}
 
 
-def test_a_queue_of_waiting_parents_only_is_found(run_cli: Any, shop: Any, queue: str) -> None:
+def test_queue_with_only_parents_awaiting_children_is_listed(run_cli: Any, shop: Any, queue: str) -> None:
     parent, child = mint(), mint()
     elsewhere = f"{queue}-children"
     shop.run(flows.add(flows.Node(queue, parent, b"{}", (flows.Node(elsewhere, child, b"{}"),))))
@@ -137,7 +137,7 @@ def test_a_queue_of_waiting_parents_only_is_found(run_cli: Any, shop: Any, queue
     assert run_cli("stats", queue).code == 0
 
 
-def test_no_row_is_read_for_the_queues(run_cli: Any, shop: Any) -> None:
+def test_queues_command_reads_no_job_hashes(run_cli: Any, shop: Any) -> None:
     shop.run(jobs.enqueue_many(shop.queue, [(mint(), b"x") for _ in range(3_000)]))
     shop.forget_calls()
     assert by_name(run_cli("queues", "--json").json)[shop.queue]["pending"] == 3_000
@@ -165,7 +165,7 @@ def test_a_queue_that_cannot_be_read_does_not_hide_the_others(run_cli: Any, shop
     assert set(by_name(run_cli("queues", "--json").json)) == {shop.queue}
 
 
-def test_an_unknown_queue_is_reported_the_nearest(run_cli: Any, shop: Any) -> None:
+def test_unknown_queue_error_suggests_the_nearest_queue(run_cli: Any, shop: Any) -> None:
     shop.put()
     for argv in (("stats",), ("jobs",), ("dead",), ("lanes",), ("schedules",), ("audit",), ("health",), ("workers",)):
         result = run_cli(*argv, shop.queue + "x")
@@ -186,7 +186,7 @@ def test_one_queue_is_reported_with_its_settings(command: str, run_cli: Any, sho
     assert run_cli(command, shop.queue, "--json").json["queues"][0]["settings"]["ceiling"] == 7
 
 
-def test_stats_of_all_are_summed(run_cli: Any, open_queue: Callable[[str], Any], queue: str) -> None:
+def test_stats_shows_totals_across_all_queues(run_cli: Any, open_queue: Callable[[str], Any], queue: str) -> None:
     one, two = open_queue(queue), open_queue(f"{queue}-2")
     one.put()
     two.put()
@@ -196,7 +196,7 @@ def test_stats_of_all_are_summed(run_cli: Any, open_queue: Callable[[str], Any],
     assert "(all)" in run_cli("stats").out
 
 
-def test_watch_shows_the_speed_between_two_readings(run_cli: Any, shop: Any) -> None:
+def test_watch_shows_jobs_per_second_between_two_readings(run_cli: Any, shop: Any) -> None:
     shop.put()
     result = run_cli("stats", "--watch", "0.1", "--times", "2", "--json")
     first, second = map(json.loads, result.lines)
@@ -209,7 +209,7 @@ def test_watch_shows_the_speed_between_two_readings(run_cli: Any, shop: Any) -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("columns", [80, 160])
-def test_a_terminal_gets_a_table_that_cuts_no_id(columns: int, server: Server, shop: Any) -> None:
+def test_terminal_table_keeps_ids_whole_and_escapes_control_codes(columns: int, server: Server, shop: Any) -> None:
     job_id = shop.put("send \x1b[31mred")
     leader, follower = pty.openpty()
     try:
@@ -239,7 +239,7 @@ def test_a_terminal_gets_a_table_that_cuts_no_id(columns: int, server: Server, s
     assert r"send \x1b[31mred" in text
 
 
-def test_a_parent_notice_is_not_called_by_the_name_of_the_outbox(run_cli: Any, shop: Any) -> None:
+def test_queues_text_says_parent_notice_while_json_says_outbox(run_cli: Any, shop: Any) -> None:
     child = flows.Node(shop.queue, mint(), b"c")
     shop.run(flows.add(flows.Node(f"{shop.queue}-parent", mint(), b"p", children=(child,))))
     shop.run(jobs.complete_many(shop.queue, [jobs.Finished(child.id, shop.run(jobs.claim(shop.queue)).token, b"")]))

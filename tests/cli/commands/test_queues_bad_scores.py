@@ -20,7 +20,7 @@ SCORES = ("inf", "-inf", "1.7e308", "-1.7e308", "9007199254740993", "25340230079
 
 @pytest.mark.leaves_unsound("the scores")
 @pytest.mark.parametrize("score", SCORES)
-def test_a_score_that_is_no_time_stops_no_reader(run_cli: Any, shop: Any, score: str) -> None:
+def test_commands_and_views_tolerate_scores_that_are_not_valid_times(run_cli: Any, shop: Any, score: str) -> None:
     queue, k = shop.queue, shop.keys
     dead, (held, token), later = shop.dead(), shop.hold(), shop.later()
     shop.run(repeat.register(queue, "plain", every_ms=1_000, template=b"t", first_run_ms=1))
@@ -79,7 +79,7 @@ def test_a_score_that_is_no_time_stops_no_reader(run_cli: Any, shop: Any, score:
 
 
 @pytest.mark.parametrize("score", ["inf", "-inf", "1e300", "-1e300", "9e15"])
-def test_a_stray_in_the_registry_is_no_worker(
+def test_worker_entry_with_an_invalid_score_is_ignored_and_removed(
     run_cli: Any, open_queue: Callable[[str], Any], queue: str, score: str
 ) -> None:
     shop = open_queue(queue)

@@ -27,7 +27,7 @@ def digest(shop: Any) -> int:
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_the_next_run_of_each_the_next_first(run_cli: Any, shop: Any, digest: int) -> None:
+def test_schedules_are_listed_in_order_of_next_run(run_cli: Any, shop: Any, digest: int) -> None:
     late_ms = shop.raw.now_ms() - 7_000
     shop.run(repeat.register(shop.queue, "läte *?[", every_ms=1_500, template=b"x", first_run_ms=late_ms))
     reply = run_cli("schedules", shop.queue, "--json").json
@@ -52,7 +52,7 @@ def test_templates_are_shown_only_when_asked_for(run_cli: Any, shop: Any, digest
     assert run_cli("schedules", shop.queue, "--payload", "--json").json["repeats"][0]["payload"] == TEMPLATE
 
 
-def test_a_run_at_once_is_one_more_job_and_leaves_the_next_run(run_cli: Any, shop: Any, digest: int) -> None:
+def test_now_flag_enqueues_an_extra_run_and_keeps_the_next_run(run_cli: Any, shop: Any, digest: int) -> None:
     reply = run_cli("schedules", shop.queue, "digest", "--now", "--json").json
     assert shop.members(shop.keys.pending) == [reply["job"]]
     payload = json.loads(shop.row(reply["job"])["payload"])
@@ -69,7 +69,7 @@ def test_a_cancelled_schedule_is_gone(run_cli: Any, shop: Any, digest: int) -> N
     assert run_cli("schedules", shop.queue).lines == [f"0 listed, of 0 schedules in queue {shop.queue}"]
 
 
-def test_an_unknown_name_is_reported_the_nearest(run_cli: Any, shop: Any, digest: int) -> None:
+def test_unknown_schedule_error_suggests_the_nearest_name(run_cli: Any, shop: Any, digest: int) -> None:
     for argv in ((), ("--now",), ("--pause",), ("--resume",), ("--cancel",)):
         result = run_cli("schedules", shop.queue, "digests", *argv)
         assert result.code == 2
@@ -79,7 +79,7 @@ def test_an_unknown_name_is_reported_the_nearest(run_cli: Any, shop: Any, digest
     assert shop.raw.execute("ZCARD", shop.keys.repeat) == 1
 
 
-def test_a_record_that_only_another_client_can_read_is_listed_run_and_cancelled(run_cli: Any, shop: Any) -> None:
+def test_schedule_in_a_foreign_format_can_be_listed_run_and_cancelled(run_cli: Any, shop: Any) -> None:
     at_ms = shop.raw.now_ms() + HOUR_MS
     shop.raw.execute(
         "HSET", shop.keys.cron + ":nightly", "spec", "30 2 * * *", "tz", "Europe/Berlin", "template", TEMPLATE
@@ -120,7 +120,7 @@ def test_a_schedule_lists_its_last_runs(run_cli: Any, shop: Any) -> None:
     assert text.index("last runs") < text.index(f"pending: {second}") < text.index(f"died: {first}")
 
 
-def test_an_entry_of_ours_that_says_more_is_reported_in_full(run_cli: Any, shop: Any, digest: int) -> None:
+def test_cron_schedule_is_listed_with_expression_zone_owner_and_last_run(run_cli: Any, shop: Any, digest: int) -> None:
     at_ms = nightly(shop)
     job_id = run_cli("schedules", shop.queue, "nightly", "--now", "--json").json["job"]
     hourly, reply = run_cli("schedules", shop.queue, "--json").json["repeats"]
@@ -136,7 +136,7 @@ def test_an_entry_of_ours_that_says_more_is_reported_in_full(run_cli: Any, shop:
 
 
 @pytest.mark.parametrize("name", ["digest", "nightly"])
-def test_a_pause_holds_until_it_is_resumed(run_cli: Any, shop: Any, digest: int, name: str) -> None:
+def test_paused_schedule_has_no_next_run_until_resumed(run_cli: Any, shop: Any, digest: int, name: str) -> None:
     at_ms = {"digest": digest, "nightly": nightly(shop)}[name]
     assert run_cli("schedules", shop.queue, name, "--pause").lines == [
         f"schedule {name} of queue {shop.queue} is paused"
@@ -150,7 +150,7 @@ def test_a_pause_holds_until_it_is_resumed(run_cli: Any, shop: Any, digest: int,
     assert abs(reply["next_run_ms"] - at_ms) <= 5
 
 
-def test_a_key_that_is_held_keeps_another_from_running_now(run_cli: Any, shop: Any) -> None:
+def test_now_flag_exits_1_while_an_unfinished_run_holds_the_dedup_key(run_cli: Any, shop: Any) -> None:
     once = ScheduleDefinition(TEMPLATE.encode(), every_ms=HOUR_MS, dedup="k")
     assert shop.run(cron.put(shop.queue, "once", once, ScheduleRecords(0, None, None), slot_ms=2**52, due_ms=2**52))
     assert run_cli("schedules", shop.queue, "once", "--now").code == 0
@@ -160,7 +160,7 @@ def test_a_key_that_is_held_keeps_another_from_running_now(run_cli: Any, shop: A
 
 
 @pytest.mark.leaves_unsound("a record that is none")
-def test_a_record_of_anybodys_making_is_listed(run_cli: Any, shop: Any) -> None:
+def test_malformed_schedule_records_are_still_listed(run_cli: Any, shop: Any) -> None:
     shop.raw.execute("ZADD", shop.keys.repeat, "inf", "endless", 1.5, b"\xff", 5, "string")
     shop.raw.execute("SET", shop.keys.repeat_record("string"), "x")
     reply = run_cli("schedules", shop.queue, "--json").json["repeats"]
@@ -175,7 +175,7 @@ def test_repeats_is_a_hidden_alias(run_cli: Any, shop: Any, digest: int) -> None
     assert "repeats" not in run_cli("--help").out
 
 
-def test_a_plain_period_keeps_its_last_run_through_a_pause(run_cli: Any, shop: Any) -> None:
+def test_periodic_schedule_keeps_its_last_run_through_pause_and_resume(run_cli: Any, shop: Any) -> None:
     def last() -> tuple[int, str]:
         (each,) = run_cli("schedules", shop.queue, "--json").json["schedules"]
         return each["last_run_ms"], each["last_job"]
@@ -191,7 +191,7 @@ def test_a_plain_period_keeps_its_last_run_through_a_pause(run_cli: Any, shop: A
         assert (last() == first) == (action != "--now")
 
 
-def test_one_that_has_moved_is_listed_as_resting(run_cli: Any, shop: Any, server: Server) -> None:
+def test_renamed_schedule_is_listed_as_resting_under_its_old_name(run_cli: Any, shop: Any, server: Server) -> None:
     for name in ("old", "new"):
         with EchoMQ(server.url, default_queue=shop.queue) as mq:
             mq.job(name="report", schedule=Every(hours=1, name=name))(lambda: None)
@@ -230,7 +230,7 @@ def test_a_backfill_reads_its_times_in_the_zone_of_the_schedule(run_cli: Any, sh
     assert "no past slot" in run_cli(*sales, "2999-01-01", "2999-02-01").out
 
 
-def test_a_backfill_that_cannot_be_meant_is_refused(run_cli: Any, shop: Any, sales: Any) -> None:
+def test_invalid_backfill_arguments_exit_2_and_send_nothing(run_cli: Any, shop: Any, sales: Any) -> None:
     refused = {
         (*sales, "soon", "now"): "is not a time",
         (*sales, "1d", "2d"): "give an end after the start",

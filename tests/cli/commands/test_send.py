@@ -40,14 +40,16 @@ def send(run_cli: Any, server: Any, shop: Any, monkeypatch: pytest.MonkeyPatch) 
         ("anything tea=.5 -- abc -5 word", ["YWJj", -5, "word"], {"tea": 0.5}),
     ],
 )
-def test_arguments_follow_the_annotations(send: Any, shop: Any, words: str, args: Any, kwargs: Any) -> None:
+def test_arguments_are_converted_according_to_type_annotations(
+    send: Any, shop: Any, words: str, args: Any, kwargs: Any
+) -> None:
     job_id = send("--json", *words.split()).json["id"]
     assert shop.members(shop.keys.pending) == [job_id]
     payload = json.loads(shop.row(job_id)["payload"])
     assert (payload["args"], payload["kwargs"]) == (args, kwargs)
 
 
-def test_a_job_for_later(send: Any, shop: Any) -> None:
+def test_at_and_in_flags_schedule_the_job_for_later(send: Any, shop: Any) -> None:
     assert "Sat 2070-01-04 09:00:00 JST" in send("mail", "a", "--at", "2070-01-04 9:00").out
     (job_id,) = shop.members(shop.keys.schedule)
     assert (
@@ -60,7 +62,7 @@ def test_a_job_for_later(send: Any, shop: Any) -> None:
     assert "it runs at once" in send("mail", "a", "--at", "2020-01-01").err
 
 
-def test_keys_and_meta(send: Any, shop: Any) -> None:
+def test_debounce_throttle_and_meta_flags_apply_to_the_sent_job(send: Any, shop: Any) -> None:
     debounced = ("--debounce", "page:7", "1h", "--max-wait", "2h")
     job_id = send("mail", "a", *debounced, "--json").json["id"]
     assert "and now these arguments" in send("mail", "b", *debounced, "--meta", "a=b=c", "--meta", '{"n": 1}').out
@@ -70,7 +72,7 @@ def test_keys_and_meta(send: Any, shop: Any) -> None:
     assert "nothing was sent" in send("mail", "a", "--throttle", "pager", "1h").out
 
 
-def test_a_schedule_is_made_shown_and_changed(send: Any, run_cli: Any, shop: Any) -> None:
+def test_cron_and_every_flags_register_and_update_a_schedule(send: Any, run_cli: Any, shop: Any) -> None:
     named = ("mail", "a", "--name", "n", "--start", "2070-01-01", "--exclude", "2070-01-02")
     assert "is registered" in send(*named, "--cron", "0 9 * * *").out
     assert "is unchanged" in send(*named, "--cron", "0 9 * * *").out
@@ -115,26 +117,26 @@ def test_a_schedule_is_made_shown_and_changed(send: Any, run_cli: Any, shop: Any
         ("mail a --tz Berlin", "Europe/Berlin"),
     ],
 )
-def test_a_mistake_sends_nothing(send: Any, shop: Any, words: str, says: str) -> None:
+def test_invalid_arguments_exit_2_and_send_nothing(send: Any, shop: Any, words: str, says: str) -> None:
     result = send(*words.split())
     assert result.code == 2
     assert says in result.err
     assert shop.raw.execute("KEYS", shop.keys.base + "*") == []
 
 
-def test_times_are_read_in_the_zone_that_the_line_names(send: Any, run_cli: Any) -> None:
+def test_start_time_is_parsed_in_the_cron_tz_zone(send: Any, run_cli: Any) -> None:
     argv = ("CRON_TZ=Asia/Kolkata FREQ=DAILY;COUNT=1", "--start", "2070-01-01 9:00", "--json")
     for result in (run_cli("cron", *argv), send("mail", "a", "--name", "n", "--cron", *argv)):
         assert result.json["next_runs"] == ["2070-01-01T09:00:00+05:30"]
 
 
-def test_resume_shows_the_next_run_of_after_end(send: Any, run_cli: Any, shop: Any) -> None:
+def test_resuming_an_after_end_schedule_reports_its_next_run(send: Any, run_cli: Any, shop: Any) -> None:
     sent = send("mail", "a", "--name", "n", "--every", "1h", "--first-in", "1d", "--after-end", "--json").json
     run_cli("schedules", shop.queue, "n", "--pause")
     assert run_cli("schedules", shop.queue, "n", "--resume", "--json").json["next_run_ms"] == sent["next_run_ms"]
 
 
-def test_a_job_gets_its_lane_and_its_limits(send: Any) -> None:
+def test_send_applies_lane_by_lane_limit_and_lane_rate(send: Any) -> None:
     mq = sys.modules["sending"].mq
 
     @mq.job(name="sync", lane="crm", lane_by="shop", lane_limit=2, lane_rate="10/s")
@@ -169,7 +171,9 @@ def test_broken_json_without_an_annotation_is_sent_as_text_with_a_warning(send: 
     assert send("mail", "[1").err == send("anything", "raw", "[1]", "word").err == ""
 
 
-def test_arguments_from_files(send: Any, shop: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_arg_file_reads_arguments_from_files(
+    send: Any, shop: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     files = {"text": " é\r\n".encode(), "list": b"\xef\xbb\xbf[1,\n 2]\n", "day": b"2027-01-04\n", "raw": b"\xff\n"}
     for name, data in (files | {"broken": b"[1,\n 2 3]"}).items():
@@ -185,7 +189,7 @@ def test_arguments_from_files(send: Any, shop: Any, tmp_path: Path, monkeypatch:
 
 
 @pytest.mark.slow
-def test_an_argument_from_standard_input(server: Any, shop: Any, tmp_path: Path) -> None:
+def test_arg_file_dash_reads_an_argument_from_stdin(server: Any, shop: Any, tmp_path: Path) -> None:
     app = f"mq = echomq.EchoMQ({server.url!r}, default_queue={shop.queue!r})"
     (tmp_path / "tasks.py").write_text(f"import echomq\n{app}\n@mq.job\ndef ship(order: dict[str, int]): ...\n")
     command = [sys.executable, "-m", "echomq", "send", "tasks:mq", "ship", "--arg-file", "-", "--json"]
@@ -193,7 +197,7 @@ def test_an_argument_from_standard_input(server: Any, shop: Any, tmp_path: Path)
     assert json.loads(shop.row(json.loads(done.stdout)["id"])["payload"])["args"] == [{"tea": 2}]
 
 
-def test_during_and_days_are_in_the_apps_zone_and_the_opening_is_reported(send: Any, shop: Any, run_cli: Any) -> None:
+def test_during_and_days_use_the_app_time_zone_and_report_the_start_time(send: Any, shop: Any, run_cli: Any) -> None:
     words = ("mail", "ada", "--at", "2040-01-07 9:00", "--during", "9:00 - 17:00", "--days", "Mon-Fri")
     sent = send(*words, "--json").json
     assert json.loads(shop.row(sent["id"])["payload"])["during"] == "09:00-17:00;mon-fri;Asia/Tokyo;"

@@ -15,7 +15,7 @@ from support.embedded import folder
 from support.subprocesses import SOURCE, cli
 
 
-def test_it_serves_until_it_is_reported_to_stop() -> None:
+def test_server_command_serves_until_sigterm() -> None:
     with folder() as home:
         server = subprocess.Popen(
             [sys.executable, "-m", "echomq.cli", "server", "--home", str(home)],
@@ -41,7 +41,7 @@ def test_it_serves_until_it_is_reported_to_stop() -> None:
 
 
 @pytest.mark.slow
-def test_a_folder_that_cannot_be_used_is_one_sentence(tmp_path: Path) -> None:
+def test_unusable_home_folder_exits_1_with_one_line(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     done = cli("server", "--home", str(tmp_path / "file" / "home"))
     (line,) = done.stderr.strip().splitlines()

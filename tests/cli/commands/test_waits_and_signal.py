@@ -59,7 +59,7 @@ def test_removing_by_text_skips_and_counts_jobs_that_match_only_by_their_wait(ru
     assert run_cli(*remove, "--waits-for", "sleep", "--json").json["jobs"] == 2
 
 
-def test_a_row_has_its_due_time_once_and_counts_attempts_without_wakings(run_cli, mq, queue):
+def test_jobs_table_shows_the_due_time_once_and_excludes_wakeups_from_attempts(run_cli, mq, queue):
     jobs = orders(mq, "signal", "retry")
     rows = {cells[0]: cells for cells in (re.split(" {2,}", line) for line in run_cli("jobs", queue).lines)}
     waiting, retrying = (dict(zip(rows["ID"], rows[job.id], strict=True)) for job in jobs)
@@ -73,7 +73,7 @@ def test_a_row_has_its_due_time_once_and_counts_attempts_without_wakings(run_cli
     assert [job["attempts"] for job in run_cli("jobs", "--json").json["jobs"]] == [2, 2]
 
 
-def test_a_signal_is_checked_and_only_the_first_is_taken(run_cli, mq):
+def test_signal_value_is_type_checked_and_a_second_signal_is_refused(run_cli, mq):
     (job,) = orders(mq, "signal")
     for value, why in (
         ("4111", "must be Payment (an object with card, day)"),
@@ -105,7 +105,7 @@ def test_a_signal_of_an_unknown_type_needs_confirmation(run_cli, mq, queue):
     assert mq.run(memo.get(queue, job.id, "signal:misspelt")) == b"1"
 
 
-def test_a_signal_comes_too_late_after_the_timeout(run_cli, mq):
+def test_signal_after_the_receive_timeout_exits_1(run_cli, mq):
     @mq.job(name="impatient")
     def impatient() -> None:
         current_job().receive(SETTLED, timeout=0)
@@ -118,7 +118,7 @@ def test_a_signal_comes_too_late_after_the_timeout(run_cli, mq):
     assert (late.code, "has timed out" in late.err) == (1, True)
 
 
-def test_a_signal_is_encoded_as_from_python_and_never_stored_in_the_clear(run_cli, app, server, queue):
+def test_signal_is_encoded_with_the_app_codec_and_refused_without_it(run_cli, app, server, queue):
     with app(server.url, codec=Reversing()) as mq:
         typed, from_python = orders(mq, "signal", "signal")
         refused = run_cli("signal", FIRST, NAME, VALUE, "--yes")

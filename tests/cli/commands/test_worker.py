@@ -107,14 +107,14 @@ def test_invalid_input_ends_the_process_with_one_line(run: Run, tasks: Path, arg
 
 
 @pytest.mark.parametrize("target", ["taks:mq", "tasks:mp", "tasks:spare", "broken:mq"])
-def test_a_wrong_target_is_one_sentence_and_exit_code_2(here: Any, tasks: Path, target: str) -> None:
+def test_invalid_app_target_exits_2_with_one_line(here: Any, tasks: Path, target: str) -> None:
     (tasks.parent / "broken.py").write_text("1 / 0")
     done = here("worker", target)
     assert sentence(done)
     assert done.code == 2
 
 
-def test_an_unknown_queue_is_reported_with_the_nearest(here: Any, queue: str) -> None:
+def test_unknown_queue_error_suggests_the_nearest_queue(here: Any, queue: str) -> None:
     done = here("worker", "tasks:mq", "--queue", queue, "--queue", f"{queue}-image")
     assert sentence(done).startswith(f"no job is in queue '{queue}-image'; there are jobs in '{queue}-images'")
     assert done.code == 2
@@ -142,7 +142,7 @@ def test_a_server_that_cannot_be_reached_ends_a_burst_with_exit_code_1(here: Any
         (["--burst", "--reload"], "--burst ends when nothing is left and --reload never ends: leave one of them out"),
     ],
 )
-def test_a_wrong_option_is_reported(here: Any, argv: list[str], message: str) -> None:
+def test_invalid_option_exits_2_with_a_text_or_json_error(here: Any, argv: list[str], message: str) -> None:
     done = here("worker", "tasks:mq", *argv)
     assert message in sentence(done)
     assert done.code == 2
@@ -160,7 +160,7 @@ def test_a_wrong_option_is_reported(here: Any, argv: list[str], message: str) ->
         ["worker", "tasks:mq", "--log-level", "loud"],
     ],
 )
-def test_a_wrong_usage_is_exit_code_2(here: Any, argv: list[str]) -> None:
+def test_usage_error_exits_2_with_one_line(here: Any, argv: list[str]) -> None:
     done = here(*argv)
     assert done.code == 2
     assert sentence(done)
@@ -184,7 +184,7 @@ def test_a_wrong_usage_is_exit_code_2(here: Any, argv: list[str]) -> None:
         (["jobs", "mail", "--limit", "0"], "'0'; a whole number, 1 or more, is allowed"),
     ],
 )
-def test_a_wrong_number_is_named_with_what_is_allowed(here: Any, argv: list[str], message: str) -> None:
+def test_invalid_number_error_states_the_allowed_range(here: Any, argv: list[str], message: str) -> None:
     done = here(*argv)
     assert done.code == 2
     assert message in done.err
@@ -194,16 +194,16 @@ def test_a_wrong_number_is_named_with_what_is_allowed(here: Any, argv: list[str]
     ("word", "size"),
     [("5", 5), ("1k", 1_024), ("512M", 512 << 20), ("1.5G", 3 << 29), ("2GiB", 2 << 30), ("10MB", 10 << 20)],
 )
-def test_an_amount_of_memory_may_have_a_unit(word: str, size: int) -> None:
+def test_parse_size_accepts_unit_suffixes(word: str, size: int) -> None:
     assert parse_size(word) == size
 
 
-def test_a_weight_stands_behind_the_last_equals_sign() -> None:
+def test_queue_weight_is_parsed_after_the_last_equals_sign() -> None:
     assert _queues(["mail=3", "a=b=2", "slow"]) == {"mail": 3, "a=b": 2, "slow": 1}
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_the_module_of_a_command_is_enough_to_find_it(name: str) -> None:
+def test_building_the_cli_for_one_command_registers_that_command(name: str) -> None:
     assert name in list(click_command(build(name)).commands)
 
 
@@ -211,7 +211,7 @@ def test_every_command_is_listed() -> None:
     assert [name for name, command in click_command(build()).commands.items() if not command.hidden] == list(COMMANDS)
 
 
-def test_a_command_loads_no_other(run: Run) -> None:
+def test_worker_command_imports_no_other_command_modules(run: Run) -> None:
     code = "import sys; from echomq.cli.program import build; build('worker'); print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], env=os.environ, capture_output=True, text=True, check=True)
     loaded = {name for name in done.stdout.split() if name.startswith("echomq.cli.")}
@@ -230,14 +230,14 @@ def test_a_command_loads_no_other(run: Run) -> None:
     }
 
 
-def test_listing_the_commands_loads_nothing_heavy() -> None:
+def test_listing_the_commands_imports_no_heavy_modules() -> None:
     done = python("-c", "import sys; from echomq.cli.program import build; build(); print(*sys.modules)")
     assert done.returncode == 0, done.stderr
     assert not {"asyncio", "msgspec", "rich", "echomq.wire", "echomq.runtime"} & set(done.stdout.split())
 
 
 @pytest.mark.slow
-def test_a_burst_runs_what_is_there_and_ends(run: Run, tasks: Path, server: Server, queue: str) -> None:
+def test_burst_runs_the_pending_jobs_and_exits(run: Run, tasks: Path, server: Server, queue: str) -> None:
     with EchoMQ(server.url, default_queue=queue) as mq:
 
         @mq.job(name="greet")
@@ -255,7 +255,7 @@ def test_a_burst_runs_what_is_there_and_ends(run: Run, tasks: Path, server: Serv
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("stopped_clock")  # or a postponed job may come due within the burst
-def test_a_burst_counts_what_it_ran_and_says_until_when_the_others_are_kept(
+def test_burst_logs_run_counts_and_when_unknown_jobs_will_die(
     run: Run, tasks: Path, cli_server: Server, queue: str
 ) -> None:
     with EchoMQ(cli_server.url, default_queue=queue) as mq:
@@ -271,7 +271,7 @@ def test_a_burst_counts_what_it_ran_and_says_until_when_the_others_are_kept(
 
 
 @pytest.mark.slow
-def test_an_amount_of_memory_that_no_worker_can_begin_with_is_refused(run: Run, tasks: Path) -> None:
+def test_max_rss_below_the_startup_memory_exits_2(run: Run, tasks: Path) -> None:
     done = run("worker", "tasks:mq", "--max-rss", "5")
     assert done.returncode == 2
     (line,) = (line for line in done.stderr.splitlines() if "max_rss is 5 bytes" in line)
@@ -279,7 +279,7 @@ def test_an_amount_of_memory_that_no_worker_can_begin_with_is_refused(run: Run, 
 
 
 @pytest.mark.slow
-def test_quiet_is_quiet(run: Run, tasks: Path) -> None:
+def test_log_level_error_prints_nothing_on_a_clean_run(run: Run, tasks: Path) -> None:
     done = run("worker", "tasks:mq", "--burst", "--log-level", "error")
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
 

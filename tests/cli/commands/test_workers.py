@@ -52,7 +52,7 @@ def test_workers_are_listed_once_with_all_their_queues(
     assert [each["name"] for each in run_cli("workers", one.queue, "--json").json["workers"]] == ["w-1"]
 
 
-def test_mixed_versions_of_live_workers_are_named(run_cli: Any, shop: Any) -> None:
+def test_mixed_versions_of_live_workers_are_reported(run_cli: Any, shop: Any) -> None:
     arrive(shop, "new-1", version="0.4.0")
     arrive(shop, "new-2", version="0.4.0")
     arrive(shop, "mute")
@@ -66,7 +66,7 @@ def test_mixed_versions_of_live_workers_are_named(run_cli: Any, shop: Any) -> No
     assert {each["version"] for each in run_cli("workers", "--json").json["workers"]} == {"0.4.0", "0.1.0", None}
 
 
-def test_what_a_worker_says_of_itself_may_be_anything(run_cli: Any, shop: Any) -> None:
+def test_workers_with_malformed_heartbeat_info_are_still_listed(run_cli: Any, shop: Any) -> None:
     for name, info in (("a", b"\xff"), ("b", b"[1]"), ("c", b'{"pid": "x", "queues": 5, "host": 1}'), ("d", b"{}")):
         shop.run(workers.beat(shop.queue, name, info))
     reply = run_cli("workers", "--json").json["workers"]
@@ -90,7 +90,7 @@ def wait(folder):
 
 
 @pytest.mark.slow
-def test_a_worker_at_work_is_seen_with_its_active_jobs(run_cli: Any, shop: Any, server: Any, tmp_path: Path) -> None:
+def test_running_worker_is_listed_with_its_active_jobs(run_cli: Any, shop: Any, server: Any, tmp_path: Path) -> None:
     (tmp_path / "tasks.py").write_text(TASKS.format(url=server.url, queue=shop.queue))
     job_id = shop.put("wait", str(tmp_path))
     assert run_cli("health", shop.queue).code == 3
@@ -116,7 +116,7 @@ def test_a_worker_at_work_is_seen_with_its_active_jobs(run_cli: Any, shop: Any, 
         worker.wait()
 
 
-def test_a_served_queue_is_healthy(run_cli: Any, shop: Any) -> None:
+def test_queue_with_a_live_worker_is_healthy(run_cli: Any, shop: Any) -> None:
     shop.put()
     arrive(shop)
     result = run_cli("health")
@@ -126,13 +126,13 @@ def test_a_served_queue_is_healthy(run_cli: Any, shop: Any) -> None:
     assert (reply["healthy"], reply["exit_code"], reply["queues"][0]["code"]) == (True, 0, 0)
 
 
-def test_a_queue_with_nothing_to_do_needs_no_worker(run_cli: Any, shop: Any) -> None:
+def test_queue_without_due_jobs_is_healthy_without_a_worker(run_cli: Any, shop: Any) -> None:
     shop.later()
     shop.dead()
     assert run_cli("health", shop.queue).code == 0
 
 
-def test_jobs_that_wait_for_nobody_are_code_3(run_cli: Any, shop: Any) -> None:
+def test_pending_jobs_without_a_live_worker_make_health_exit_3(run_cli: Any, shop: Any) -> None:
     shop.put()
     result = run_cli("health")
     assert result.code == 3
@@ -142,7 +142,9 @@ def test_jobs_that_wait_for_nobody_are_code_3(run_cli: Any, shop: Any) -> None:
     assert run_cli("health", "--silence", "120").code == 0
 
 
-def test_what_is_due_or_lapsed_waits_too(run_cli: Any, open_queue: Callable[[str], Any], queue: str) -> None:
+def test_overdue_stalled_or_lane_jobs_without_a_worker_make_health_exit_3(
+    run_cli: Any, open_queue: Callable[[str], Any], queue: str
+) -> None:
     due, lapsed, laned = (open_queue(f"{queue}-{n}") for n in range(3))
     due.overdue()
     lapsed.put()
@@ -156,7 +158,7 @@ def test_what_is_due_or_lapsed_waits_too(run_cli: Any, open_queue: Callable[[str
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_what_is_overdue_for_too_long_is_code_4(run_cli: Any, shop: Any) -> None:
+def test_long_overdue_schedule_makes_health_exit_4(run_cli: Any, shop: Any) -> None:
     arrive(shop)
     at_ms = shop.raw.now_ms() - 90_000
     shop.run(repeat.register(shop.queue, "r", every_ms=60_000, template=b"{}", first_run_ms=at_ms))
@@ -167,7 +169,7 @@ def test_what_is_overdue_for_too_long_is_code_4(run_cli: Any, shop: Any) -> None
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_a_lapsed_lease_that_nobody_takes_back_is_code_4(run_cli: Any, shop: Any) -> None:
+def test_unrecovered_expired_lease_makes_health_exit_4(run_cli: Any, shop: Any) -> None:
     arrive(shop)
     job_id, _ = shop.hold()
     shop.raw.execute("ZADD", shop.keys.active, shop.raw.now_ms() - 90_000, job_id)
@@ -176,7 +178,7 @@ def test_a_lapsed_lease_that_nobody_takes_back_is_code_4(run_cli: Any, shop: Any
     assert "1 active job whose lease lapsed 1m 30s" in result.lines[0]
 
 
-def test_a_paused_queue_is_left_in_peace(run_cli: Any, shop: Any) -> None:
+def test_paused_queue_with_overdue_jobs_is_healthy(run_cli: Any, shop: Any) -> None:
     shop.put()
     shop.overdue()
     shop.run(admin.pause_queue(shop.queue))
@@ -184,7 +186,9 @@ def test_a_paused_queue_is_left_in_peace(run_cli: Any, shop: Any) -> None:
     assert (result.code, "paused;" in result.out) == (0, True)
 
 
-def test_of_several_queues_the_worst_counts(run_cli: Any, open_queue: Callable[[str], Any], queue: str) -> None:
+def test_health_exits_with_the_code_of_the_least_healthy_queue(
+    run_cli: Any, open_queue: Callable[[str], Any], queue: str
+) -> None:
     late, unserved, well = (open_queue(f"{queue}-{name}") for name in ("late", "unserved", "well"))
     arrive(late)
     late.run(repeat.register(late.queue, "r", every_ms=9_000, template=b"{}", first_run_ms=late.raw.now_ms() - 90_000))
@@ -196,7 +200,7 @@ def test_of_several_queues_the_worst_counts(run_cli: Any, open_queue: Callable[[
     assert run_cli("health", well.queue, "nowhere").code == 2
 
 
-def test_a_server_that_cannot_be_reached_is_code_1_and_one_sentence(run_cli: Any, tmp_path: Path) -> None:
+def test_unreachable_server_makes_health_exit_1_with_one_line(run_cli: Any, tmp_path: Path) -> None:
     result = run_cli("health", "--url", f"unix://{tmp_path}/nothing")
     assert result.code == 1
     assert result.out == ""
@@ -204,7 +208,7 @@ def test_a_server_that_cannot_be_reached_is_code_1_and_one_sentence(run_cli: Any
 
 
 @pytest.mark.slow
-def test_the_exit_code_is_the_process_s(shop: Any, server: Any) -> None:
+def test_health_subprocess_exits_3_for_a_queue_without_a_worker(shop: Any, server: Any) -> None:
     shop.put()
     done = cli("health", shop.queue, ECHOMQ_URL=server.url)
     assert (done.returncode, done.stderr) == (3, "")

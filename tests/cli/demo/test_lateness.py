@@ -9,7 +9,7 @@ from echomq.cli.demo.view import silent
 from support.embedded import folder
 
 
-def test_the_demo_times_nothing_until_its_worker_has_run_a_job(tmp_path, monkeypatch):
+def test_demo_schedules_timed_jobs_only_after_its_worker_has_run_a_job(tmp_path, monkeypatch):
     for number in range(20):
         (tmp_path / str(number)).write_text("text")
     timed_before_first_job, poll = [], run._Run._poll

@@ -51,7 +51,7 @@ def hashed(listing: Listing) -> list[RunRecord]:
     return [hash_once(path_as_text(found.path), 1) for found in listing.files]
 
 
-def test_a_folder_whose_files_were_all_hashed_once_is_fine(files: Path) -> None:
+def test_report_is_ok_when_every_file_was_hashed_once(files: Path) -> None:
     listing = list_files(files)
     answer = summed(listing, hashed(listing))
     assert answer.problems == ()
@@ -59,21 +59,21 @@ def test_a_folder_whose_files_were_all_hashed_once_is_fine(files: Path) -> None:
     assert answer.compared == answer.hashed_once == 30
 
 
-def test_an_occurrence_is_as_late_as_it_began_behind_its_slot_and_moves_nothing() -> None:
+def test_schedule_tick_records_its_lateness_but_does_not_count_as_progress() -> None:
     check = DemoCheck.of([])
     check.add(RunRecord(RecordKind.TICK, "tick", 5_200, 4_000))
     assert check.lateness == Lateness(1, 1_200, 1_200, 1_200)
     assert (check.moved, check.ends) == (0, {})
 
 
-def test_a_file_that_was_never_hashed_is_named(files: Path) -> None:
+def test_file_that_was_never_hashed_is_reported_as_missing(files: Path) -> None:
     listing = list_files(files)
     answer = summed(listing, hashed(listing)[:-1])
     assert not answer.ok
     assert answer.missing == (str(files / "29"),)
 
 
-def test_a_file_that_was_hashed_twice_is_named(files: Path) -> None:
+def test_file_that_was_hashed_twice_is_reported_as_repeated(files: Path) -> None:
     listing = list_files(files)
     records = hashed(listing)
     answer = summed(listing, [*records, records[3]])
@@ -82,7 +82,7 @@ def test_a_file_that_was_hashed_twice_is_named(files: Path) -> None:
     assert answer.hashed_once == 29
 
 
-def test_a_wrong_hash_is_named(files: Path) -> None:
+def test_wrong_hash_is_reported_as_differing(files: Path) -> None:
     listing = list_files(files)
     records = hashed(listing)
     records[5] = RunRecord(RecordKind.HASHED, records[5].target, 1, 0, "00" * 32, records[5].size, records[5].mtime_ns)
@@ -92,14 +92,14 @@ def test_a_wrong_hash_is_named(files: Path) -> None:
 
 
 @pytest.mark.parametrize(("done", "dead", "left"), [(30, 1, 0), (32, 1, 0), (31, 0, 0), (31, 2, 0), (31, 1, 1)])
-def test_counts_that_do_not_add_up_are_a_failure(files: Path, done: int, dead: int, left: int) -> None:
+def test_report_is_not_ok_when_job_counts_do_not_add_up(files: Path, done: int, dead: int, left: int) -> None:
     listing = list_files(files)
     assert summed(listing, hashed(listing), done=31).ok
     assert not summed(listing, hashed(listing), done=done, dead=dead, left=left).ok
 
 
 @pytest.mark.parametrize("count", [0, 1, 2, 3, 10, TIMED + 2, TIMED + 3, 100])
-def test_every_file_has_one_part(count: int, files: Path) -> None:
+def test_assign_roles_gives_every_file_exactly_one_job(count: int, files: Path) -> None:
     found = list_files(files).files[:1] * count
     targets = assign_roles(found).targets
     assert sum(target.startswith("/") for target in targets) == count
@@ -107,7 +107,7 @@ def test_every_file_has_one_part(count: int, files: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("quick_demo")
-def test_what_happens_to_files_between_listing_and_hashing_is_reported_and_forgiven(files: Path, home: Path) -> None:
+def test_files_changed_or_removed_after_listing_are_reported_without_failing(files: Path, home: Path) -> None:
     listing = list_files(files)
     (files / "10").unlink()
     (files / "11").unlink()
@@ -141,7 +141,7 @@ def test_a_hash_is_the_files_sha256(files: Path) -> None:
 @pytest.mark.parametrize(
     "name", [b"/a/plain", b"/two\nlines", b"/\xff\xfe", "/gr\u00fc\u00df".encode(), b"/" + bytes(range(1, 256))]
 )
-def test_any_name_survives_the_journey(name: bytes, tmp_path: Path) -> None:
+def test_any_file_name_round_trips_through_a_run_record(name: bytes, tmp_path: Path) -> None:
     path = os.fsdecode(name)
     writer, reader = RecordWriter(tmp_path / "r"), RecordReader(tmp_path / "r")
     writer.write(RunRecord(RecordKind.HASHED, path_as_text(path), 1))
@@ -152,7 +152,7 @@ def test_any_name_survives_the_journey(name: bytes, tmp_path: Path) -> None:
     reader.close()
 
 
-def test_a_half_written_record_is_read_when_it_is_whole(tmp_path: Path) -> None:
+def test_half_written_record_is_read_only_once_complete(tmp_path: Path) -> None:
     path = tmp_path / "r"
     path.write_bytes(b'{"kind":"tick","target":"t"')
     reader = RecordReader(path)
@@ -163,7 +163,7 @@ def test_a_half_written_record_is_read_when_it_is_whole(tmp_path: Path) -> None:
     reader.close()
 
 
-def test_the_default_folder_is_the_standard_library_without_what_is_built() -> None:
+def test_default_folder_is_the_stdlib_without_site_packages_or_pycache() -> None:
     assert default_folder() == Path(sysconfig.get_path("stdlib"))
     listing = list_files(default_folder(), without=SKIPPED_FOLDERS)
     names = {Path(found.path).relative_to(listing.root).parts for found in listing.files}
@@ -171,7 +171,7 @@ def test_the_default_folder_is_the_standard_library_without_what_is_built() -> N
     assert not any({"site-packages", "__pycache__"} & set(parts) for parts in names)
 
 
-def test_a_named_folder_is_taken_whole(tmp_path: Path) -> None:
+def test_explicit_folder_is_listed_including_pycache(tmp_path: Path) -> None:
     (tmp_path / "__pycache__").mkdir()
     (tmp_path / "__pycache__" / "x.pyc").write_text("")
     assert len(list_files(tmp_path).files) == 1

@@ -156,7 +156,7 @@ def test_every_file_is_hashed_once_whatever_its_name(files: Path, home: Path) ->
     assert left_on(home) == []
 
 
-def test_without_a_terminal_it_prints_plain_lines(files: Path) -> None:
+def test_demo_prints_plain_lines_without_a_terminal(files: Path) -> None:
     done = demo(str(files), env=os.environ | {"FORCE_COLOR": "1", "PYTHONIOENCODING": "ascii"})
     assert done.returncode == 0, done.stdout + done.stderr
     assert "\x1b" not in done.stdout
@@ -167,7 +167,7 @@ def test_without_a_terminal_it_prints_plain_lines(files: Path) -> None:
     assert lines[-1].startswith("ok: every file was hashed exactly once")
 
 
-def test_on_a_terminal_it_shows_a_table(files: Path) -> None:
+def test_demo_shows_a_table_on_a_terminal(files: Path) -> None:
     ours, theirs = pty.openpty()
     with subprocess.Popen(
         [*ECHOMQ, "demo", str(files)],
@@ -191,7 +191,7 @@ def test_on_a_terminal_it_shows_a_table(files: Path) -> None:
 
 
 @pytest.mark.usefixtures("quick_demo")
-def test_an_empty_folder_has_no_files_and_that_is_fine(run_cli: Any, tmp_path: Path) -> None:
+def test_demo_succeeds_on_an_empty_folder(run_cli: Any, tmp_path: Path) -> None:
     done = run_cli("demo", str(tmp_path), "--json")
     assert done.code == 0, done.out + done.err
     answer = done.json
@@ -209,7 +209,7 @@ def test_an_empty_folder_has_no_files_and_that_is_fine(run_cli: Any, tmp_path: P
         ("", "names no folder"),
     ],
 )
-def test_what_is_no_folder_is_refused_before_anything_starts(
+def test_path_that_is_not_a_folder_exits_2_before_the_server_starts(
     run_cli: Any, tmp_path: Path, home: Path, named: str, message: str
 ) -> None:
     (tmp_path / "file").write_text("")
@@ -219,7 +219,7 @@ def test_what_is_no_folder_is_refused_before_anything_starts(
     assert not home.exists()
 
 
-def test_a_server_that_cannot_start_is_an_error_of_one_line(files: Path) -> None:
+def test_server_that_cannot_start_exits_1_without_a_traceback(files: Path) -> None:
     done = demo(str(files), env=os.environ | {"ECHOMQ_SERVER_BIN": "/nowhere/valkey-server"})
     assert done.returncode == 1
     assert "/nowhere/valkey-server" in done.stderr
@@ -243,7 +243,7 @@ def test_the_servers_own_folder_is_not_hashed(run_cli: Any, files: Path, monkeyp
 
 
 @pytest.mark.usefixtures("keeper")
-def test_two_demos_at_once_do_not_mix(files: Path, home: Path) -> None:
+def test_concurrent_demos_use_separate_queues(files: Path, home: Path) -> None:
     both = [
         subprocess.Popen(
             [*ECHOMQ, "demo", str(files), "--json"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
@@ -261,7 +261,7 @@ def test_two_demos_at_once_do_not_mix(files: Path, home: Path) -> None:
 
 
 @pytest.mark.usefixtures("keeper")
-def test_control_c_ends_it_and_leaves_nothing(files: Path, home: Path) -> None:
+def test_sigint_stops_the_demo_and_leaves_no_keys_or_worker(files: Path, home: Path) -> None:
     with long_demo(home, str(files)) as (process, worker):
         process.send_signal(signal.SIGINT)
         out, err = process.communicate()
@@ -284,7 +284,7 @@ def connections_to(home: Path) -> set[str]:
 
 
 @pytest.mark.usefixtures("keeper")
-def test_a_worker_whose_demo_died_while_it_connected_takes_the_queue_along(home: Path, tmp_path: Path) -> None:
+def test_worker_deletes_the_queue_if_the_demo_dies_while_it_connects(home: Path, tmp_path: Path) -> None:
     require_linux("the list of connections that a server has yet to accept")
     call(home, "SET", "emq:{demo-1}:pending", "what the demo has left")
     argv = [sys.executable, "-m", "echomq.cli.demo.run", "demo-1", str(home), str(tmp_path), "1"]
@@ -308,7 +308,7 @@ def test_a_worker_whose_demo_died_while_it_connected_takes_the_queue_along(home:
 
 @pytest.mark.usefixtures("keeper")
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
-def test_a_killed_demo_takes_its_worker_and_its_queue_along(files: Path, home: Path, number: int) -> None:
+def test_killed_demo_leaves_no_worker_or_queue(files: Path, home: Path, number: int) -> None:
     with long_demo(home, str(files)) as (process, worker):
         process.send_signal(number)
         process.wait()
