@@ -34,7 +34,7 @@ def buried(scene: ConsumerScene, job_id: str) -> str | None:
     return row["last_error"] if row.get("state") == "dead" else None
 
 
-async def test_a_coroutine_sees_it_at_once_though_its_consumer_is_parked_and_its_lease_is_long(
+async def test_coroutine_sees_a_cancel_request_without_waiting_for_a_beat_or_renewal(
     scene: ConsumerScene,
 ) -> None:
     (job_id,) = scene.enqueue()
@@ -64,7 +64,7 @@ async def test_a_coroutine_sees_it_at_once_though_its_consumer_is_parked_and_its
 
 
 @pytest.mark.usefixtures("no_timed_commands")
-async def test_listening_for_it_costs_no_command(scene: ConsumerScene) -> None:
+async def test_listening_for_cancel_requests_costs_no_extra_commands(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=MINUTE) as consumer:
         await consumer.parked.reach(1)
         before = scene.calls()
@@ -79,13 +79,13 @@ async def test_listening_for_it_costs_no_command(scene: ConsumerScene) -> None:
         assert spent["blpop"] <= 2, "an event ended the wait"
 
 
-async def test_progress_and_events_do_not_reach_a_consumer(scene: ConsumerScene) -> None:
+async def test_consumer_subscribes_to_cancels_but_not_to_events(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=MINUTE) as consumer:
         await consumer.parked.reach(1)
         assert [scene.raw.execute("PUBLISH", scene.key(name), "{}") for name in ("events", "cancels")] == [0, 1]
 
 
-async def test_a_request_of_a_version_without_the_channel_arrives_with_the_next_renewal(scene: ConsumerScene) -> None:
+async def test_cancel_request_from_an_older_version_arrives_with_the_next_lease_renewal(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
 
     async def handler(job: Claimed) -> None:
@@ -98,7 +98,7 @@ async def test_a_request_of_a_version_without_the_channel_arrives_with_the_next_
     assert buried(scene, job_id) == "cancelled: older"
 
 
-async def test_a_plain_function_sees_it_in_its_thread(scene: ConsumerScene) -> None:
+async def test_plain_function_sees_a_cancel_request_in_its_thread(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
     running = threading.Event()
 
@@ -117,7 +117,7 @@ async def test_a_plain_function_sees_it_in_its_thread(scene: ConsumerScene) -> N
     assert buried(scene, job_id) == "cancelled: enough"
 
 
-async def test_a_router_hands_the_token_to_what_it_starts(scene: ConsumerScene) -> None:
+async def test_router_passes_the_cancel_token_to_coroutines_and_threads(scene: ConsumerScene) -> None:
     ids = scene.enqueue(count=2)
     tokens: dict[str, CancelToken] = {}
     go = threading.Event()
@@ -146,7 +146,7 @@ async def test_a_router_hands_the_token_to_what_it_starts(scene: ConsumerScene) 
         await until(lambda: consumer.tally.completed == 2)
 
 
-async def test_an_owner_may_have_coroutines_interrupted(scene: ConsumerScene) -> None:
+async def test_interrupt_option_cancels_the_running_coroutine(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
     started, cleaned = asyncio.Event(), asyncio.Event()
 
@@ -167,7 +167,7 @@ async def test_an_owner_may_have_coroutines_interrupted(scene: ConsumerScene) ->
 
 
 @pytest.mark.parametrize("how", ["raises", "snoozes"])
-async def test_a_cancelled_job_is_not_run_again_whatever_its_handler_says(scene: ConsumerScene, how: str) -> None:
+async def test_cancelled_job_is_not_rerun_when_its_handler_raises_or_snoozes(scene: ConsumerScene, how: str) -> None:
     (job_id,) = scene.enqueue()
 
     async def handler(job: Claimed) -> object:
@@ -185,7 +185,7 @@ async def test_a_cancelled_job_is_not_run_again_whatever_its_handler_says(scene:
     assert buried(scene, job_id) == "cancelled: enough"
 
 
-async def test_a_job_that_is_done_all_the_same_is_done(scene: ConsumerScene) -> None:
+async def test_cancelled_job_completes_if_its_handler_returns_normally(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
 
     async def handler(job: Claimed) -> None:
@@ -198,7 +198,7 @@ async def test_a_job_that_is_done_all_the_same_is_done(scene: ConsumerScene) -> 
         await until(lambda: consumer.tally.completed == 1)
 
 
-async def test_a_cancel_request_whose_event_was_missed_reaches_the_job_by_the_keeper(scene: ConsumerScene) -> None:
+async def test_missed_cancel_event_reaches_the_job_through_the_lease_keeper(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
 
     async def handler(job: Claimed) -> None:
@@ -215,7 +215,7 @@ async def test_a_cancel_request_whose_event_was_missed_reaches_the_job_by_the_ke
 
 @pytest.mark.parametrize("end", ["raises", "snoozes", "stops", "lapses", "raises at last"])
 @pytest.mark.usefixtures("no_early_markers")
-async def test_a_cancel_request_that_comes_between_verdict_and_settlement_is_honoured(
+async def test_cancel_request_just_before_settlement_prevents_another_run(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture, end: str
 ) -> None:
     (job_id,) = scene.enqueue()
@@ -260,7 +260,7 @@ async def test_a_cancel_request_that_comes_between_verdict_and_settlement_is_hon
 
 
 @pytest.mark.usefixtures("no_early_markers")
-async def test_a_lost_lease_sets_the_token_and_buries_nothing(scene: ConsumerScene) -> None:
+async def test_lost_lease_sets_the_cancel_token_without_marking_the_job_dead(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
     reasons: list[str | None] = []
 
@@ -301,7 +301,7 @@ async def test_a_cancel_request_survives_the_worker_that_held_the_job(scene: Con
     assert buried(scene, job_id) == "cancelled: enough"
 
 
-async def test_the_cancel_request_for_a_job_that_waits_is_no_business_of_its_neighbours(scene: ConsumerScene) -> None:
+async def test_cancelling_a_pending_job_does_not_affect_a_running_job(scene: ConsumerScene) -> None:
     first, second = scene.enqueue(count=2)
     go = asyncio.Event()
 
@@ -318,7 +318,7 @@ async def test_the_cancel_request_for_a_job_that_waits_is_no_business_of_its_nei
     assert [job.id for job in scene.seen] == [first]
 
 
-async def test_it_is_heard_again_after_the_connection_was_lost(scene: ConsumerScene) -> None:
+async def test_cancel_request_arrives_after_a_reconnect(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
 
     async def handler(job: Claimed) -> None:
@@ -334,7 +334,7 @@ async def test_it_is_heard_again_after_the_connection_was_lost(scene: ConsumerSc
         await until(lambda: consumer.tally.buried == 1)
 
 
-async def test_a_cancel_request_that_overtakes_the_claim_it_is_about_is_kept_until_the_claim_has_come(
+async def test_cancel_request_arriving_before_the_claim_reply_prevents_the_start(
     scene: ConsumerScene,
 ) -> None:
     (job_id,) = scene.enqueue(token=False)
@@ -356,7 +356,7 @@ async def test_a_cancel_request_that_overtakes_the_claim_it_is_about_is_kept_unt
     assert buried(scene, job_id) == "cancelled: early"
 
 
-def test_only_a_cancel_request_about_an_active_job_is_one() -> None:
+def test_cancel_request_parser_ignores_malformed_and_unrelated_events() -> None:
     good = {"event": "cancelled", "job": "JOB0", "state": "active", "error": "cancelled: x"}
     assert cancel_request_in(json.dumps(good).encode()) == ("JOB0", "cancelled: x")
     for bad in (
@@ -373,12 +373,12 @@ def test_only_a_cancel_request_about_an_active_job_is_one() -> None:
         assert cancel_request_in(bad) is None
 
 
-def test_outside_a_job_there_is_no_token() -> None:
+def test_current_token_raises_outside_a_job() -> None:
     with pytest.raises(InvalidInputError, match="no job runs here"):
         current_token()
 
 
-def test_the_first_reason_stays() -> None:
+def test_cancel_token_keeps_the_first_reason() -> None:
     token = CancelToken()
     token.raise_if_cancelled()
     assert (token.check(), token.reason) == (False, None)

@@ -53,7 +53,7 @@ def handling() -> BaseException:
         handling(),
     ],
 )
-def test_the_message_is_followed_by_what_python_prints(error: BaseException) -> None:
+def test_failure_text_is_the_message_followed_by_the_python_traceback(error: BaseException) -> None:
     message, rest = split_traceback(failure_text(error))
     assert message == f"{type(error).__name__}: {error}"
     assert rest.endswith("".join(traceback.format_exception(error)).rstrip())
@@ -68,7 +68,7 @@ def test_a_suppressed_context_and_the_password_in_a_cause_stay_hidden() -> None:
     assert "OSError: postgres://***@db" in text
 
 
-def test_calls_and_long_messages_are_cut_before_any_exception_is() -> None:
+def test_frames_and_long_messages_are_truncated_before_any_exception_is_dropped() -> None:
     parts = [raised(ValueError(f"part {n} " + "é" * 100_000), depth=50) for n in range(8)]
     text = failure_text(raised(ExceptionGroup("all", parts)))
     assert len(text.encode()) <= MAX_TEXT
@@ -77,7 +77,7 @@ def test_calls_and_long_messages_are_cut_before_any_exception_is() -> None:
     assert "é...\n" in text
 
 
-def test_a_very_long_chain_keeps_both_ends() -> None:
+def test_truncated_exception_chain_keeps_both_ends() -> None:
     error = raised(OSError("the root"))
     for n in range(500):
         error = raised(RuntimeError(n), cause=error)
@@ -86,7 +86,7 @@ def test_a_very_long_chain_keeps_both_ends() -> None:
     assert text.index("OSError: the root") < text.index("the middle is left out") < text.rindex("RuntimeError: 499")
 
 
-def test_a_cause_reaches_the_waiter_the_log_the_callback_and_the_search(
+def test_exception_cause_appears_in_job_failed_log_callback_and_search(
     server: Server, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     told: list[str] = []
@@ -142,7 +142,7 @@ def load() -> None:
 
 
 @pytest.mark.slow
-def test_a_cause_comes_out_of_a_job_process(server: Server, queue: str, tmp_path: Any) -> None:
+def test_exception_cause_from_a_job_process_is_stored_and_logged(server: Server, queue: str, tmp_path: Any) -> None:
     with EchoMQ(server.url, default_queue=queue) as mq:
         job = mq.job(name="tasks.load")(lambda: None).enqueue()
         worker = Process(tmp_path, TASKS, server, queue, "--burst")

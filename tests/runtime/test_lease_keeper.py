@@ -58,7 +58,7 @@ async def test_a_renewal_is_due_within_half_a_lease(scene: ConsumerScene) -> Non
         assert max(keeper._due.values()) <= time.monotonic() + 300
 
 
-async def test_a_loop_that_is_stuck_loses_its_jobs(scene: ConsumerScene) -> None:
+async def test_lease_expires_when_the_event_loop_is_stuck(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
 
     async def handler(job: Claimed) -> None:
@@ -70,7 +70,7 @@ async def test_a_loop_that_is_stuck_loses_its_jobs(scene: ConsumerScene) -> None
     assert (len(scene.seen), consumer.tally.retried) == (1, 0)
 
 
-async def test_a_lost_lease_is_reported_to_the_owner(scene: ConsumerScene) -> None:
+async def test_lost_lease_calls_on_lost(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
     reported: list[Claimed] = []
     go = asyncio.Event()
@@ -90,7 +90,7 @@ async def test_a_lost_lease_is_reported_to_the_owner(scene: ConsumerScene) -> No
     assert [job.id for job in reported] == [job_id]
 
 
-async def test_a_job_that_lapsed_and_came_back_to_the_same_consumer_is_kept_under_its_new_token(
+async def test_stalled_job_reclaimed_by_the_same_consumer_is_renewed_with_its_new_token(
     scene: ConsumerScene,
 ) -> None:
     (job_id,) = scene.enqueue()
@@ -116,7 +116,7 @@ async def test_a_job_that_lapsed_and_came_back_to_the_same_consumer_is_kept_unde
     assert (reported, len(scene.seen), consumer.tally.refused) == ([], 1, 0)
 
 
-async def test_more_jobs_than_one_call_takes_are_all_renewed(scene: ConsumerScene) -> None:
+async def test_leases_are_all_renewed_when_jobs_exceed_one_batch(scene: ConsumerScene) -> None:
     locks = [scene.key(f"job:{job_id}:lock") for job_id in scene.enqueue(count=450, token=False)]
 
     async def handler(job: Claimed) -> None:
@@ -166,7 +166,7 @@ async def test_one_keeper_serves_many_queues_with_one_call_each(scene: ConsumerS
     assert keepers() == before
 
 
-async def test_the_keeper_survives_a_server_that_goes_away(
+async def test_keeper_renews_leases_after_a_server_restart(
     start_server, queue, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = start_server(aof=True)

@@ -27,7 +27,7 @@ def fields_expire(scene: ConsumerScene) -> bool:
 
 
 @pytest.mark.usefixtures("no_early_markers")
-async def test_an_active_job_carries_its_marker_until_its_hold_ends_and_cannot_be_removed(scene: ConsumerScene) -> None:
+async def test_active_job_has_a_lock_marker_that_blocks_removal_until_it_completes(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
     keeper = LeaseKeeper(scene.dial)
     go = asyncio.Event()
@@ -55,7 +55,7 @@ async def test_an_active_job_carries_its_marker_until_its_hold_ends_and_cannot_b
     await keeper.stop()
 
 
-async def test_a_job_is_marked_soon_after_its_claim_and_cannot_be_removed_then(scene: ConsumerScene) -> None:
+async def test_lock_marker_is_set_soon_after_the_claim_and_blocks_removal(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
     go = asyncio.Event()
 
@@ -84,7 +84,7 @@ def keepers(scene: ConsumerScene) -> int:
     return int(scene.raw.execute("CLIENT", "LIST").decode().count("leases"))
 
 
-async def test_what_is_active_for_a_moment_is_marked_in_one_call_and_what_ends_sooner_costs_nothing(
+async def test_markers_are_set_in_one_call_and_skipped_for_short_jobs(
     scene: ConsumerScene,
 ) -> None:
     scene.enqueue(count=6)
@@ -128,7 +128,7 @@ async def test_what_is_active_for_a_moment_is_marked_in_one_call_and_what_ends_s
     keeper._disconnect()
 
 
-async def test_a_job_that_blocks_the_loop_is_marked_meanwhile(scene: ConsumerScene) -> None:
+async def test_marker_is_set_while_the_job_blocks_the_event_loop(scene: ConsumerScene) -> None:
     scene.enqueue()
 
     async def handler(job: Claimed) -> None:
@@ -160,7 +160,7 @@ async def test_a_marker_that_could_not_be_set_is_set_later(
 
 
 @pytest.mark.usefixtures("no_early_markers")
-async def test_what_the_server_knows_is_asked_once_a_connection(scene: ConsumerScene) -> None:
+async def test_hpexpire_support_is_checked_once_per_connection(scene: ConsumerScene) -> None:
     scene.enqueue()
     keeper = LeaseKeeper(scene.dial)
     go = asyncio.Event()

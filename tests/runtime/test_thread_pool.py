@@ -32,7 +32,7 @@ async def test_idle_threads_all_wake_for_functions_that_wait_for_each_other() ->
 
 
 @pytest.mark.parametrize("size", [1, 2, 4])
-async def test_a_result_comes_while_the_functions_behind_it_block(size: int) -> None:
+async def test_result_is_delivered_while_later_functions_block(size: int) -> None:
     values: list[object] = []
     go = threading.Event()
     with pool(size) as threads:
@@ -49,7 +49,7 @@ async def test_a_result_comes_while_the_functions_behind_it_block(size: int) -> 
             await until(lambda: len(values) == 4)
 
 
-async def test_functions_that_wait_at_the_close_still_run_side_by_side() -> None:
+async def test_functions_queued_at_close_still_run_concurrently() -> None:
     values: list[object] = []
     together = threading.Barrier(4)
     with pool(4) as threads:
@@ -63,7 +63,7 @@ async def test_functions_that_wait_at_the_close_still_run_side_by_side() -> None
     await until(lambda: not any(each.name.startswith("pool ") for each in threading.enumerate()))
 
 
-async def test_only_threads_beyond_the_recent_need_end_and_each_calls_on_exit() -> None:
+async def test_end_idle_threads_stops_only_surplus_threads_and_calls_on_exit() -> None:
     values: list[object] = []
     exited: list[threading.Thread] = []
     with closing(ThreadPool(8, "pool", on_exit=lambda: exited.append(threading.current_thread()))) as threads:

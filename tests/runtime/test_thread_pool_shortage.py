@@ -35,7 +35,9 @@ def allow(monkeypatch: pytest.MonkeyPatch) -> Callable[[int], None]:
     return limit
 
 
-async def test_jobs_wait_for_the_threads_that_there_are(scene: ConsumerScene, allow: Callable[[int], None]) -> None:
+async def test_jobs_share_existing_threads_when_no_more_can_start(
+    scene: ConsumerScene, allow: Callable[[int], None]
+) -> None:
     allow(2)
     names: set[str] = set()
 
@@ -49,9 +51,7 @@ async def test_jobs_wait_for_the_threads_that_there_are(scene: ConsumerScene, al
     assert len(names) <= 2
 
 
-async def test_without_a_single_thread_jobs_are_put_off_until_there_is_one(
-    scene: ConsumerScene, allow: Callable[[int], None]
-) -> None:
+async def test_jobs_are_postponed_until_a_thread_can_start(scene: ConsumerScene, allow: Callable[[int], None]) -> None:
     ids = scene.enqueue(count=5)
 
     def handler(job: Claimed) -> None:
@@ -64,7 +64,7 @@ async def test_without_a_single_thread_jobs_are_put_off_until_there_is_one(
         await until(lambda: consumer.tally.completed == 5)
 
 
-async def test_what_still_waits_for_a_thread_when_it_is_handed_back_never_runs(
+async def test_job_released_while_waiting_for_a_thread_never_runs(
     scene: ConsumerScene, allow: Callable[[int], None]
 ) -> None:
     allow(1)
@@ -86,7 +86,7 @@ async def test_what_still_waits_for_a_thread_when_it_is_handed_back_never_runs(
     assert scene.size("pending") == 3
 
 
-async def test_a_job_that_cannot_be_started_leaves_the_others_of_its_claim_alone(
+async def test_job_that_fails_to_start_does_not_affect_others_in_its_claim(
     scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     into_thread = Runner._run_in_thread

@@ -18,7 +18,7 @@ async def feed_until(scene: ConsumerScene, happened: list[object]) -> None:
 
 
 @pytest.mark.slow
-async def test_when_jobs_turn_long_those_that_wait_go_back_without_a_failure(scene: ConsumerScene) -> None:
+async def test_unstarted_jobs_are_released_without_a_failure_when_jobs_turn_slow(scene: ConsumerScene) -> None:
     waiting: list[str] = []
     go = asyncio.Event()
 
@@ -41,7 +41,7 @@ async def test_when_jobs_turn_long_those_that_wait_go_back_without_a_failure(sce
 
 
 @pytest.mark.slow
-async def test_after_a_blocked_loop_the_waiting_jobs_go_back_and_it_cools_down_for_longer(scene: ConsumerScene) -> None:
+async def test_blocked_loop_releases_unstarted_jobs_and_extends_the_cooldown(scene: ConsumerScene) -> None:
     waiting: list[str] = []
     blocked_until: list[float] = []
 
@@ -57,7 +57,7 @@ async def test_after_a_blocked_loop_the_waiting_jobs_go_back_and_it_cools_down_f
         assert consumer._claim_ahead._cools_until > blocked_until[0] + 2
 
 
-async def test_jobs_that_take_longer_than_the_wait_are_never_claimed_ahead(scene: ConsumerScene) -> None:
+async def test_slow_jobs_are_never_claimed_ahead(scene: ConsumerScene) -> None:
     ahead: set[int] = set()
 
     async def handler(_: Claimed) -> None:

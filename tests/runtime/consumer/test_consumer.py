@@ -15,7 +15,7 @@ from support.consumer_scene import ConsumerScene, until
 MINUTE = 60_000
 
 
-async def test_every_job_runs_once_and_is_gone(scene: ConsumerScene) -> None:
+async def test_every_job_runs_once_and_its_row_is_deleted(scene: ConsumerScene) -> None:
     ids = scene.enqueue(count=300)
     async with scene.consuming(concurrency=40) as consumer:
         await until(lambda: consumer.tally.completed == 300)
@@ -25,7 +25,7 @@ async def test_every_job_runs_once_and_is_gone(scene: ConsumerScene) -> None:
     assert scene.size("active") == 0
 
 
-async def test_the_handler_is_given_the_job_as_it_was_claimed(scene: ConsumerScene) -> None:
+async def test_handler_receives_the_claimed_job(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue("päyload")
     async with scene.consuming() as consumer:
         await until(lambda: consumer.tally.completed == 1)
@@ -33,7 +33,7 @@ async def test_the_handler_is_given_the_job_as_it_was_claimed(scene: ConsumerSce
 
 
 @pytest.mark.parametrize("concurrency", [1, 3])
-async def test_no_more_run_at_once_than_allowed_and_no_fewer(scene: ConsumerScene, concurrency: int) -> None:
+async def test_running_jobs_reach_but_never_exceed_concurrency(scene: ConsumerScene, concurrency: int) -> None:
     running: set[str] = set()
     most = 0
     go = asyncio.Event()
@@ -55,7 +55,7 @@ async def test_no_more_run_at_once_than_allowed_and_no_fewer(scene: ConsumerScen
     assert most == concurrency
 
 
-async def test_a_parked_consumer_starts_what_is_admitted_without_waiting_for_its_beat(scene: ConsumerScene) -> None:
+async def test_idle_consumer_starts_a_new_job_without_waiting_for_a_beat(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=MINUTE) as consumer:
         for number in range(1, 6):
             await consumer.parked.reach(number)
@@ -63,7 +63,7 @@ async def test_a_parked_consumer_starts_what_is_admitted_without_waiting_for_its
             await until(lambda number=number: consumer.tally.completed == number)
 
 
-async def test_a_wake_that_was_left_before_it_parked_wakes_it(scene: ConsumerScene) -> None:
+async def test_jobs_enqueued_while_consumer_is_busy_run_without_a_beat(scene: ConsumerScene) -> None:
     blocked, go = asyncio.Event(), asyncio.Event()
 
     async def handler(job: Claimed) -> None:
@@ -78,7 +78,7 @@ async def test_a_wake_that_was_left_before_it_parked_wakes_it(scene: ConsumerSce
         await until(lambda: consumer.tally.completed == 4)
 
 
-async def test_work_admitted_without_a_wake_starts_within_a_beat(scene: ConsumerScene) -> None:
+async def test_job_enqueued_without_a_wake_starts_at_the_next_beat(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=50) as consumer:
         await consumer.parked.reach(1)
         scene.enqueue(token=False)
@@ -86,7 +86,7 @@ async def test_work_admitted_without_a_wake_starts_within_a_beat(scene: Consumer
 
 
 @pytest.mark.usefixtures("no_timed_commands")
-async def test_old_wakes_are_not_spun_on(scene: ConsumerScene) -> None:
+async def test_stale_wakes_do_not_cause_a_busy_loop(scene: ConsumerScene) -> None:
     for _ in range(64):
         scene.raw.execute("LPUSH", scene.key("wake"), "1")
     async with scene.consuming(beat_ms=MINUTE) as consumer:
@@ -98,7 +98,7 @@ async def test_old_wakes_are_not_spun_on(scene: ConsumerScene) -> None:
         assert scene.transitions() - before <= 4
 
 
-async def test_a_wake_for_which_no_slot_is_free_goes_to_another(scene: ConsumerScene) -> None:
+async def test_full_consumer_passes_a_wake_to_another_consumer(scene: ConsumerScene) -> None:
     """The first consumer is parked when its only slot fills: the token that comes then is not its own to keep."""
     go = asyncio.Event()
     first: list[str] = []
@@ -125,7 +125,7 @@ async def test_a_wake_for_which_no_slot_is_free_goes_to_another(scene: ConsumerS
             await until(lambda: one.tally.completed == 1)
 
 
-async def test_one_that_has_run_all_there_was_is_idle_without_another_wake_or_beat(scene: ConsumerScene) -> None:
+async def test_consumer_becomes_idle_after_the_last_job_without_a_wake_or_beat(scene: ConsumerScene) -> None:
     scene.enqueue(count=3, token=False)
     async with scene.consuming(concurrency=10, beat_ms=MINUTE) as consumer:
         await consumer.parked.reach(1)
@@ -154,7 +154,7 @@ async def test_two_consumers_share_the_work_and_run_nothing_twice(scene: Consume
     assert {number for number, _ in runs} == {1, 2}
 
 
-async def test_a_beat_can_be_called_directly(scene: ConsumerScene) -> None:
+async def test_calling_beat_directly_claims_and_completes_jobs(scene: ConsumerScene) -> None:
     scene.enqueue(count=2)
     consumer = Consumer(scene.dial, scene.queue, scene.note)
     await consumer.beat()
@@ -167,7 +167,7 @@ async def test_a_beat_can_be_called_directly(scene: ConsumerScene) -> None:
     assert scene.completed() == 2
 
 
-async def test_a_paused_queue_is_left_alone_until_it_is_resumed(scene: ConsumerScene) -> None:
+async def test_paused_queue_runs_no_jobs_until_resumed(scene: ConsumerScene) -> None:
     scene.raw.execute("HSET", scene.key("meta"), "paused", "1")
     scene.enqueue()
     async with scene.consuming(beat_ms=MINUTE) as consumer:
@@ -179,7 +179,7 @@ async def test_a_paused_queue_is_left_alone_until_it_is_resumed(scene: ConsumerS
         await until(lambda: consumer.tally.completed == 1)
 
 
-async def test_a_server_that_is_not_there_is_reported_at_the_start(tmp_path) -> None:
+async def test_start_raises_connect_error_when_the_server_is_unreachable(tmp_path) -> None:
     async def handler(job: Claimed) -> None: ...
 
     consumer = Consumer(ConnectionFactory(f"unix://{tmp_path}/none", timeout=0.2), "q", handler)
@@ -201,7 +201,7 @@ async def test_a_server_that_is_not_there_is_reported_at_the_start(tmp_path) -> 
         {"stuck_ms": 0},
     ],
 )
-def test_nonsense_is_refused_before_anything_starts(options) -> None:
+def test_constructor_rejects_invalid_options_handler_and_queue_name(options) -> None:
     async def handler(job: Claimed) -> None: ...
 
     with pytest.raises(InvalidInputError):

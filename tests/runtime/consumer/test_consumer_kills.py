@@ -63,7 +63,7 @@ def kill(process: subprocess.Popen[bytes]) -> None:
 @pytest.mark.chaos
 @pytest.mark.deadline(120)
 @pytest.mark.parametrize("pause_ms", [0, 30], ids=["settling and claiming", "running"])
-async def test_a_worker_that_is_killed_loses_nothing(scene: ConsumerScene, workers: Workers, pause_ms: int) -> None:
+async def test_no_job_is_lost_when_workers_are_killed(scene: ConsumerScene, workers: Workers, pause_ms: int) -> None:
     ids = scene.enqueue(count=400)
     for round_number in range(1, 5):
         process = workers.start(pause_ms=pause_ms)
@@ -81,7 +81,7 @@ async def test_a_worker_that_is_killed_loses_nothing(scene: ConsumerScene, worke
 
 @pytest.mark.chaos
 @pytest.mark.deadline(120)
-async def test_due_jobs_survive_the_death_of_who_promotes_them(scene: ConsumerScene, workers: Workers) -> None:
+async def test_due_jobs_survive_a_worker_kill_during_promotion(scene: ConsumerScene, workers: Workers) -> None:
     now = scene.raw.now_ms()
     ids = [scene.schedule(now - 1_000 + n % 500, token=False) for n in range(503)]
 
@@ -107,7 +107,9 @@ async def test_due_jobs_survive_the_death_of_who_promotes_them(scene: ConsumerSc
 
 @pytest.mark.chaos
 @pytest.mark.deadline(120)
-async def test_one_slot_fires_once_however_many_fire_and_freeze(scene: ConsumerScene, workers: Workers) -> None:
+async def test_schedule_never_fires_twice_with_many_workers_and_one_frozen(
+    scene: ConsumerScene, workers: Workers
+) -> None:
     period = 100
     frozen = workers.start(beat_ms=50)
     await until(lambda: b":park" in scene.raw.execute("CLIENT", "LIST"), seconds=60)

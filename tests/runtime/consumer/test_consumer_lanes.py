@@ -25,7 +25,7 @@ async def fill(scene: ConsumerScene, count: int, *, limit: int | None = 1, lane:
             await conn.run(lanes.enqueue(scene.queue, mint(), b"x", lane))
 
 
-async def test_a_lane_at_its_limit_parks_the_worker_and_each_end_starts_the_next(scene: ConsumerScene) -> None:
+async def test_lane_at_its_limit_starts_the_next_job_only_when_one_finishes(scene: ConsumerScene) -> None:
     go = [asyncio.Event() for _ in range(3)]
 
     async def handler(job: Claimed) -> None:
@@ -42,7 +42,7 @@ async def test_a_lane_at_its_limit_parks_the_worker_and_each_end_starts_the_next
         await until(lambda: consumer.tally.completed == 3)
 
 
-async def test_a_lane_that_opens_wakes_a_worker_that_is_parked(scene: ConsumerScene) -> None:
+async def test_limited_lane_resumes_without_a_beat_when_its_job_finishes(scene: ConsumerScene) -> None:
     """The one that holds the lane's job has no slot to spare, so the parked one has to hear of it."""
     go = asyncio.Event()
     second: list[str | None] = []
@@ -69,7 +69,7 @@ async def test_a_lane_that_opens_wakes_a_worker_that_is_parked(scene: ConsumerSc
             forever.set()
 
 
-async def test_a_limit_that_is_lifted_wakes_it_too(scene: ConsumerScene) -> None:
+async def test_removing_a_lane_limit_wakes_the_consumer(scene: ConsumerScene) -> None:
     go = asyncio.Event()
 
     async def handler(job: Claimed) -> None:
@@ -86,7 +86,7 @@ async def test_a_limit_that_is_lifted_wakes_it_too(scene: ConsumerScene) -> None
         await until(lambda: consumer.tally.completed == 3)
 
 
-async def test_nobody_waits_for_more_claims_than_there_are_others_with_work(scene: ConsumerScene) -> None:
+async def test_lanes_and_flat_jobs_are_served_round_robin(scene: ConsumerScene) -> None:
     """One long lane, three short ones and flat work: each of them is served once a round."""
     others = [lanes.lane_id(f"small {number}") for number in range(3)]
     await fill(scene, 30, limit=None)

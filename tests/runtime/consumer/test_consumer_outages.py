@@ -26,7 +26,7 @@ def impatient(server: Server) -> ConnectionFactory:
     return ConnectionFactory(f"{server.url}{'&' if '?' in server.url else '?'}connect_timeout=30", timeout=0.3)
 
 
-async def test_a_server_that_is_killed_and_comes_back_is_worked_for_again(start_server, queue) -> None:
+async def test_consumer_resumes_after_the_server_is_killed_and_restarted(start_server, queue) -> None:
     server = start_server(aof=True, options=("--appendfsync", "always"))
     with ConsumerScene(server, queue) as scene:
         scene.dial = impatient(server)
@@ -50,7 +50,7 @@ async def test_a_server_that_is_killed_and_comes_back_is_worked_for_again(start_
 
 
 @pytest.mark.parametrize("ran", [True, False])
-async def test_a_failure_whose_answer_is_lost_is_counted_once(scene: ConsumerScene, ran: bool) -> None:
+async def test_failure_is_counted_once_when_the_retry_reply_is_lost(scene: ConsumerScene, ran: bool) -> None:
     """It is looked up before it is sent again: its job may be claimable under the same token."""
     async with aconnect(scene.server.url) as conn:
         scene.enqueue()
@@ -77,7 +77,7 @@ async def test_a_failure_whose_answer_is_lost_is_counted_once(scene: ConsumerSce
 
 @pytest.mark.leaves_unsound("a row of a wrong type, and fields that are no text")
 @pytest.mark.parametrize("kind", ["field", "type", "value"])
-async def test_a_row_that_cannot_be_looked_at_costs_nobody_else_anything(scene: ConsumerScene, kind: str) -> None:
+async def test_corrupt_row_does_not_block_settling_other_jobs(scene: ConsumerScene, kind: str) -> None:
     async with aconnect(scene.server.url) as conn:
         scene.enqueue(count=2)
         claims = await conn.run(jobs.claim_many(scene.queue, 2))
@@ -107,7 +107,7 @@ async def test_a_row_that_cannot_be_looked_at_costs_nobody_else_anything(scene: 
 @pytest.mark.leaves_unsound("scores that are no times")
 @pytest.mark.parametrize("score", ["-inf", "+inf", "1e300", "-1e300"])
 @pytest.mark.parametrize("name", ["schedule", "repeat", "cron"])
-async def test_a_score_that_is_no_time_stops_nobody(scene: ConsumerScene, name: str, score: str) -> None:
+async def test_out_of_range_due_time_does_not_stop_the_consumer(scene: ConsumerScene, name: str, score: str) -> None:
     go = asyncio.Event()
 
     async def handler(job: Claimed) -> None:
@@ -143,7 +143,7 @@ def stranger(job: Claimed) -> ActiveJob:
     return ActiveJob(job._replace(id="nobody"))
 
 
-async def test_a_job_that_no_call_can_settle_leaves_the_others_alone(
+async def test_job_with_an_invalid_id_does_not_block_settling_other_jobs(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with aconnect(scene.server.url) as conn:
@@ -168,7 +168,7 @@ async def test_a_job_that_no_call_can_settle_leaves_the_others_alone(
     assert len(ids) == 4
 
 
-async def test_a_job_that_no_call_can_extend_leaves_the_others_alone(
+async def test_job_with_an_invalid_id_does_not_block_renewing_other_leases(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with aconnect(scene.server.url) as conn:
@@ -187,7 +187,7 @@ async def test_a_job_that_no_call_can_extend_leaves_the_others_alone(
     assert sum("loses its lease" in record.getMessage() for record in caplog.records) == 1
 
 
-async def test_a_parked_connection_that_is_cut_listens_again_at_once(scene: ConsumerScene) -> None:
+async def test_consumer_listens_again_at_once_after_its_wake_connection_is_killed(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=MINUTE) as consumer:
         await consumer.parked.reach(1)
         await until(lambda: scene.kill_clients(":park"))
@@ -199,7 +199,7 @@ async def test_a_parked_connection_that_is_cut_listens_again_at_once(scene: Cons
         await until(lambda: consumer.tally.completed == 2)
 
 
-async def test_a_working_connection_that_is_cut_costs_a_degraded_beat_at_most(scene: ConsumerScene) -> None:
+async def test_consumer_keeps_running_jobs_after_its_main_connection_is_killed(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=50) as consumer:
         await consumer.parked.reach(1)
         assert scene.kill_clients(":consumer")
@@ -207,7 +207,7 @@ async def test_a_working_connection_that_is_cut_costs_a_degraded_beat_at_most(sc
         await until(lambda: consumer.tally.completed == 1)
 
 
-async def test_lapsed_jobs_are_recovered_and_dead_at_the_cap(scene: ConsumerScene) -> None:
+async def test_stalled_job_is_requeued_until_max_stalled_and_then_dies(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
     runs: list[Claimed] = []
 
@@ -229,7 +229,7 @@ async def test_lapsed_jobs_are_recovered_and_dead_at_the_cap(scene: ConsumerScen
     assert "failures" not in row
 
 
-async def test_more_lapsed_jobs_than_one_sweep_takes_come_back_without_another_beat(scene: ConsumerScene) -> None:
+async def test_more_stalled_jobs_than_one_sweep_batch_are_recovered_in_one_beat(scene: ConsumerScene) -> None:
     ids = scene.enqueue(count=250, token=False)
     for job_id in ids:
         scene.raw.execute("ZREM", scene.key("pending"), job_id)
@@ -240,7 +240,7 @@ async def test_more_lapsed_jobs_than_one_sweep_takes_come_back_without_another_b
     assert {job.stalled for job in scene.seen} == {1}
 
 
-async def test_loops_survive_their_server(start_server, queue) -> None:
+async def test_pump_and_stalled_sweep_survive_a_server_restart(start_server, queue) -> None:
     server = start_server()
     dial = impatient(server)
     async with Pump(dial, queue, beat_ms=5) as pump, StalledSweep(dial, queue, beat_ms=5) as sweep:

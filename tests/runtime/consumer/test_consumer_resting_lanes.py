@@ -25,7 +25,7 @@ async def fill(scene: ConsumerScene, count: int, rule: str = "0 1 30") -> None:
 
 
 @pytest.mark.parametrize("pump", [True, False], ids=["alone", "behind an overdue schedule that it does not fire"])
-async def test_a_spent_lane_opens_without_a_beat(scene: ConsumerScene, pump: bool) -> None:
+async def test_rate_limited_lane_reopens_without_a_beat(scene: ConsumerScene, pump: bool) -> None:
     if not pump:
         scene.recur("overdue", MINUTE, 1)
     await fill(scene, 4)
@@ -33,7 +33,7 @@ async def test_a_spent_lane_opens_without_a_beat(scene: ConsumerScene, pump: boo
         await until(lambda: len(scene.seen) == 4)
 
 
-async def test_a_consumer_that_is_full_hands_the_timer_on(scene: ConsumerScene) -> None:
+async def test_full_consumer_hands_off_the_timer(scene: ConsumerScene) -> None:
     go = asyncio.Event()
 
     async def hold(job: Claimed) -> None:
@@ -47,7 +47,7 @@ async def test_a_consumer_that_is_full_hands_the_timer_on(scene: ConsumerScene) 
         go.set()
 
 
-async def test_a_parked_consumer_learns_of_a_pause_and_does_not_poll(scene: ConsumerScene) -> None:
+async def test_idle_consumer_waits_out_a_lane_pause_without_polling(scene: ConsumerScene) -> None:
     async with aconnect(scene.server.url) as conn, scene.consuming(beat_ms=MINUTE) as consumer:
         await consumer.parked.reach(1)
         before = scene.transitions()

@@ -10,7 +10,7 @@ from echomq.runtime.consumer.deadlines import Deadlines
 from support.consumer_scene import until
 
 
-async def test_those_not_dropped_fire_in_order_whatever_was_watched_first() -> None:
+async def test_deadlines_fire_in_time_order_unless_dropped() -> None:
     loop, fired = asyncio.get_running_loop(), list[str]()
     deadlines, now = Deadlines(loop), loop.time()
     for key, after_s in {"far": 3_600, "third": 0.03, "dropped late": 0.05, "dropped": 0, "second": 0.02}.items():
@@ -23,7 +23,7 @@ async def test_those_not_dropped_fire_in_order_whatever_was_watched_first() -> N
     assert loop.time() >= now + 0.058  # uvloop counts whole milliseconds
 
 
-async def test_nothing_stays_of_a_dropped_deadline() -> None:
+async def test_dropping_a_deadline_releases_its_key() -> None:
     loop = asyncio.get_running_loop()
     deadlines = Deadlines(loop)
     for has_own_timer in (False, True):

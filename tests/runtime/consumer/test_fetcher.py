@@ -14,7 +14,7 @@ from support.servers import Server
 
 
 @pytest.mark.parametrize("lane", [None, lanes.lane_id("acme")])
-async def test_a_claim_is_smaller_where_jobs_cost_more(
+async def test_claim_size_is_capped_separately_for_native_scripted_and_lane_claims(
     server: Server, scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch, lane: str | None
 ) -> None:
     sizes: list[int] = []
@@ -36,7 +36,7 @@ async def test_a_claim_is_smaller_where_jobs_cost_more(
     assert max(sizes) == (fetcher.MAX_IN_LANES_PER_TRIP if lane else flat)
 
 
-async def test_a_consumer_that_fires_no_schedules_runs_all_that_it_claims(server: Server, scene: ConsumerScene) -> None:
+async def test_consumer_with_pump_disabled_runs_every_claimed_job(server: Server, scene: ConsumerScene) -> None:
     with connect(server.url) as conn:
         conn.run_many(jobs.enqueue(scene.queue, mint(), b"x") for _ in range(20))
     async with scene.consuming(concurrency=2, pump=False, lease_ms=600_000) as consumer:

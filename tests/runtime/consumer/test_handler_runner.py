@@ -16,7 +16,7 @@ MINUTE = 60_000
 
 
 @pytest.mark.parametrize("group", [None, "LAN00000000001"], ids=["flat", "lane"])
-async def test_a_lapse_that_the_consumer_sees_is_counted_and_dead_at_the_cap(
+async def test_lapsed_outcome_counts_as_a_stall_and_job_dies_at_max_stalled(
     scene: ConsumerScene, group: str | None
 ) -> None:
     (job_id,) = scene.enqueue()
@@ -42,7 +42,7 @@ async def test_a_lapse_that_the_consumer_sees_is_counted_and_dead_at_the_cap(
     assert scene.raw.execute("HGET", scene.key("gactive"), group or "-") in (None, b"0")
 
 
-async def test_a_consumer_is_not_idle_while_a_lapse_is_uncounted(scene: ConsumerScene) -> None:
+async def test_consumer_is_not_idle_until_a_lapsed_job_has_run_again(scene: ConsumerScene) -> None:
     scene.enqueue()
     ran: list[int] = []
 
@@ -65,7 +65,7 @@ def late_after(timeout_ms: int, function, told: list[str], only: str | None = No
     return Router(lambda job: InThread(function, timeout_ms if only in (None, job.id) else MINUTE, late))
 
 
-async def test_a_function_past_its_time_fails_its_job_and_keeps_its_slot_until_it_returns(
+async def test_timed_out_thread_fails_its_job_and_keeps_its_slot_until_it_returns(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture
 ) -> None:
     ids = scene.enqueue(count=2)
@@ -90,7 +90,7 @@ async def test_a_function_past_its_time_fails_its_job_and_keeps_its_slot_until_i
     assert "goes on past its time" in caplog.text
 
 
-async def test_a_function_that_is_done_in_time_is_not_late(scene: ConsumerScene) -> None:
+async def test_thread_that_finishes_in_time_reports_no_timeout(scene: ConsumerScene) -> None:
     scene.enqueue(count=20)
     reported: list[str] = []
     async with scene.consuming(late_after(MINUTE, lambda: None, reported), concurrency=4) as consumer:
@@ -98,7 +98,7 @@ async def test_a_function_that_is_done_in_time_is_not_late(scene: ConsumerScene)
     assert reported == []
 
 
-async def test_what_comes_of_a_function_that_was_given_up_is_not_awaited(scene: ConsumerScene) -> None:
+async def test_coroutine_returned_by_a_timed_out_thread_is_not_awaited(scene: ConsumerScene) -> None:
     scene.enqueue()
     go = threading.Event()
     awaited: list[int] = []

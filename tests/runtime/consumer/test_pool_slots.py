@@ -38,7 +38,7 @@ async def serve(
 
 
 @pytest.mark.parametrize("strict", [False, True])
-async def test_together_they_claim_what_the_pool_has_and_another_queue_gets_the_rest(
+async def test_process_queues_share_the_pool_size_and_other_queues_get_the_remaining_slots(
     scenes: list[ConsumerScene], strict: bool
 ) -> None:
     worker = SharedConcurrency(SLOTS, strict=strict)

@@ -25,7 +25,7 @@ class OddError(Exception):
     pass
 
 
-async def test_a_raise_is_a_retry_with_its_text_and_delay(scene: ConsumerScene) -> None:
+async def test_exception_schedules_a_retry_with_its_error_text_and_delay(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
 
     async def handler(job: Claimed) -> None:
@@ -44,7 +44,7 @@ async def test_a_raise_is_a_retry_with_its_text_and_delay(scene: ConsumerScene) 
     assert before + MINUTE <= score <= scene.raw.now_ms() + MINUTE
 
 
-async def test_the_failure_that_reaches_max_attempts_buries(scene: ConsumerScene) -> None:
+async def test_job_dies_at_max_attempts(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
     seen: list[tuple[int, int]] = []
 
@@ -61,7 +61,7 @@ async def test_the_failure_that_reaches_max_attempts_buries(scene: ConsumerScene
     assert scene.size("dead") == 1
 
 
-async def test_a_policy_sees_the_failures_and_its_own_fault_costs_nothing(scene: ConsumerScene) -> None:
+async def test_retry_delay_policy_receives_the_failure_count_and_may_raise(scene: ConsumerScene) -> None:
     asked: list[int] = []
 
     def policy(failures: int) -> int:
@@ -80,7 +80,7 @@ async def test_a_policy_sees_the_failures_and_its_own_fault_costs_nothing(scene:
     assert asked == [1, 2, 3]
 
 
-async def test_snoozing_spends_no_attempt(scene: ConsumerScene) -> None:
+async def test_snooze_does_not_use_up_an_attempt(scene: ConsumerScene) -> None:
     scene.enqueue()
     runs: list[Claimed] = []
 
@@ -96,7 +96,7 @@ async def test_snoozing_spends_no_attempt(scene: ConsumerScene) -> None:
     assert scene.size("dead") == 0
 
 
-async def test_an_outcome_may_say_its_own_delay_and_limit(scene: ConsumerScene) -> None:
+async def test_returned_outcome_overrides_retry_delay_and_max_attempts(scene: ConsumerScene) -> None:
     first, second, third = scene.enqueue(count=3)
 
     async def handler(job: Claimed) -> object:
@@ -117,7 +117,9 @@ async def test_an_outcome_may_say_its_own_delay_and_limit(scene: ConsumerScene) 
 @pytest.mark.parametrize(
     "error", [SystemExit(3), KeyboardInterrupt(), asyncio.CancelledError("mine"), GeneratorExit(), BaseException("?")]
 )
-async def test_nothing_that_a_handler_raises_ends_the_consumer(scene: ConsumerScene, error: BaseException) -> None:
+async def test_base_exception_from_a_handler_does_not_stop_the_consumer(
+    scene: ConsumerScene, error: BaseException
+) -> None:
     bad, _ = scene.enqueue(count=2)
 
     async def handler(job: Claimed) -> None:
@@ -168,7 +170,7 @@ class SphinxError(Exception, metaclass=Nameless):
 
 @pytest.mark.parametrize("raised", [RuntimeError, SystemExit, KeyboardInterrupt, GeneratorExit])
 @pytest.mark.parametrize("kind", ["thread", "coroutine", "routed"])
-async def test_an_error_that_raises_when_it_is_looked_at_is_a_failure_all_the_same(
+async def test_exception_whose_attributes_raise_is_still_recorded_as_a_failure(
     scene: ConsumerScene, kind: str, raised: type[BaseException]
 ) -> None:
     bad, worse, _ = scene.enqueue(count=3)
@@ -193,7 +195,7 @@ async def test_an_error_that_raises_when_it_is_looked_at_is_a_failure_all_the_sa
 
 
 @pytest.mark.parametrize("kind", ["thread", "coroutine", "routed"])
-async def test_a_value_that_raises_when_it_is_looked_at_is_a_value(scene: ConsumerScene, kind: str) -> None:
+async def test_job_completes_when_its_return_value_raises_on_class_access(scene: ConsumerScene, kind: str) -> None:
     class Value:
         @property
         def __class__(self) -> Any:
@@ -234,7 +236,7 @@ async def test_a_plain_function_runs_in_a_thread_and_never_blocks_the_loop(scene
     assert scene.row(bad)["last_error"].startswith("OddError: in a thread")
 
 
-async def test_a_plain_function_that_gives_a_coroutine_has_it_awaited_on_the_loop(scene: ConsumerScene) -> None:
+async def test_coroutine_returned_by_a_plain_function_is_awaited(scene: ConsumerScene) -> None:
     async def work(job: Claimed) -> object:
         scene.seen.append(job)
         return Later(MINUTE)
@@ -248,7 +250,7 @@ async def test_a_plain_function_that_gives_a_coroutine_has_it_awaited_on_the_loo
     assert len(scene.seen) == 2
 
 
-async def test_a_router_decides_per_job_where_it_runs(scene: ConsumerScene) -> None:
+async def test_router_chooses_loop_or_thread_per_job(scene: ConsumerScene) -> None:
     where: dict[bytes, bool] = {}
     home = threading.get_ident()
 
@@ -278,7 +280,7 @@ async def test_a_router_decides_per_job_where_it_runs(scene: ConsumerScene) -> N
 
 
 @pytest.mark.usefixtures("no_early_markers")
-async def test_a_completion_that_comes_too_late_is_reported_once_and_ends_there(
+async def test_completion_after_a_lost_lease_is_refused_and_logged_once(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture
 ) -> None:
     (job_id,) = scene.enqueue()
@@ -304,7 +306,7 @@ async def test_a_completion_that_comes_too_late_is_reported_once_and_ends_there(
     assert consumer.degraded.count == 0
 
 
-def test_a_failures_text_is_bounded_and_survives_a_broken_str() -> None:
+def test_failure_text_is_truncated_and_survives_a_broken_str() -> None:
     class BrokenError(Exception):
         def __str__(self) -> str:
             raise OddError
@@ -336,6 +338,6 @@ def test_a_failures_text_is_bounded_and_survives_a_broken_str() -> None:
         lambda: Bury(3),
     ],
 )
-def test_an_outcome_refuses_what_no_server_could_take(build) -> None:
+def test_outcomes_reject_invalid_arguments(build) -> None:
     with pytest.raises(InvalidInputError):
         build()

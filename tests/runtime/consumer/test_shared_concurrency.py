@@ -79,7 +79,7 @@ async def serve(
 
 
 @pytest.mark.parametrize("slots", [1, 4, 20])
-async def test_all_together_run_no_more_than_the_slots_and_nothing_is_left(
+async def test_consumers_finish_all_jobs_without_exceeding_the_shared_slots(
     scenes: list[ConsumerScene], slots: int
 ) -> None:
     for each in scenes:
@@ -92,7 +92,7 @@ async def test_all_together_run_no_more_than_the_slots_and_nothing_is_left(
     assert 1 <= tracker.most <= slots
 
 
-async def test_one_alone_may_have_all_slots(scenes: list[ConsumerScene]) -> None:
+async def test_single_busy_queue_can_use_all_slots(scenes: list[ConsumerScene]) -> None:
     scenes[0].enqueue(count=8)
     tracker = Tracker()
     async with AsyncExitStack() as stack:
@@ -102,9 +102,7 @@ async def test_one_alone_may_have_all_slots(scenes: list[ConsumerScene]) -> None
 
 
 @pytest.mark.parametrize(("slots", "late"), [(6, 1), (1, 4), (3, 2)])
-async def test_who_comes_late_is_served_beside_a_long_backlog(
-    scenes: list[ConsumerScene], slots: int, late: int
-) -> None:
+async def test_long_backlog_does_not_starve_other_queues(scenes: list[ConsumerScene], slots: int, late: int) -> None:
     scenes[0].enqueue(count=200)
     tracker = Tracker()
     async with AsyncExitStack() as stack:
@@ -135,7 +133,7 @@ async def test_a_consumer_that_stops_gives_its_slots_back(scenes: list[ConsumerS
         tracker.go.set()
 
 
-async def test_a_queue_that_cannot_be_served_keeps_no_slot(scenes: list[ConsumerScene]) -> None:
+async def test_queue_whose_claims_fail_holds_no_slot(scenes: list[ConsumerScene]) -> None:
     tracker = Tracker()
     scenes[0].raw.execute("SET", scenes[0].key("pending"), "no set, so every claim fails")
     scenes[1].enqueue(count=4)
@@ -149,12 +147,12 @@ async def test_a_queue_that_cannot_be_served_keeps_no_slot(scenes: list[Consumer
         scenes[0].raw.execute("DEL", scenes[0].key("pending"))
 
 
-def test_a_shared_limit_has_a_slot_at_least() -> None:
+def test_shared_concurrency_rejects_zero_slots() -> None:
     with pytest.raises(InvalidInputError):
         SharedConcurrency(0)
 
 
-async def test_one_that_finds_all_slots_taken_listens_all_the_same(scenes: list[ConsumerScene]) -> None:
+async def test_consumer_started_without_a_free_slot_still_listens_for_wakes(scenes: list[ConsumerScene]) -> None:
     scenes[0].enqueue(count=300)
     tracker = Tracker()
     budget = SharedConcurrency(1)
@@ -169,7 +167,7 @@ async def test_one_that_finds_all_slots_taken_listens_all_the_same(scenes: list[
         assert busy.tally.completed < 300, "it waited for the backlog"
 
 
-async def test_a_queue_that_never_had_a_slot_fires_its_schedules_on_time(scenes: list[ConsumerScene]) -> None:
+async def test_queue_without_a_free_slot_still_fires_its_schedules(scenes: list[ConsumerScene]) -> None:
     busy, clock = scenes[:2]
     busy.enqueue(count=1)
     tracker, budget = Tracker(), SharedConcurrency(1)
@@ -189,7 +187,7 @@ async def test_a_queue_that_never_had_a_slot_fires_its_schedules_on_time(scenes:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("slots", [1, 2, 3, 10])
-async def test_who_weighs_more_is_served_more_often(scenes: list[ConsumerScene], slots: int) -> None:
+async def test_queues_are_served_in_proportion_to_their_weights(scenes: list[ConsumerScene], slots: int) -> None:
     for each in scenes[:2]:
         each.enqueue(count=400)
     tracker = SteppedTracker()
@@ -201,9 +199,7 @@ async def test_who_weighs_more_is_served_more_often(scenes: list[ConsumerScene],
 
 
 @pytest.mark.parametrize("slots", [1, 4])
-async def test_in_a_strict_order_the_first_is_empty_before_the_next_is_served(
-    scenes: list[ConsumerScene], slots: int
-) -> None:
+async def test_strict_order_drains_each_queue_before_the_next(scenes: list[ConsumerScene], slots: int) -> None:
     for each in scenes[:3]:
         each.enqueue(count=40)
     tracker = SteppedTracker()
@@ -215,9 +211,7 @@ async def test_in_a_strict_order_the_first_is_empty_before_the_next_is_served(
 
 
 @pytest.mark.parametrize("most", [1, 7, 60])
-async def test_a_shared_limit_for_so_many_jobs_claims_no_more_over_all_queues(
-    scenes: list[ConsumerScene], most: int
-) -> None:
+async def test_total_job_limit_caps_claims_across_all_queues(scenes: list[ConsumerScene], most: int) -> None:
     for each in scenes[:3]:
         each.enqueue(count=30)
     tracker = Tracker()

@@ -22,7 +22,7 @@ def released(scene: ConsumerScene, job_id: str) -> bool:
     return (row["state"], row["attempts"]) == ("pending", "1") and scene.size("active") == 0
 
 
-async def test_running_jobs_may_finish_within_the_grace(scene: ConsumerScene) -> None:
+async def test_running_jobs_can_finish_within_the_grace_period(scene: ConsumerScene) -> None:
     scene.enqueue(count=5)
     go = asyncio.Event()
 
@@ -39,7 +39,7 @@ async def test_running_jobs_may_finish_within_the_grace(scene: ConsumerScene) ->
     assert scene.size("pending") == 2, "it claimed while it was stopping"
 
 
-async def test_what_outlives_the_grace_is_cancelled_and_handed_back(scene: ConsumerScene) -> None:
+async def test_job_running_past_the_grace_period_is_cancelled_and_released(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
     cancelled = asyncio.Event()
 
@@ -59,7 +59,9 @@ async def test_what_outlives_the_grace_is_cancelled_and_handed_back(scene: Consu
 
 
 @pytest.mark.parametrize("how", ["raises", "fails", "returns", "snoozes"])
-async def test_how_a_handler_answers_its_cancellation(scene: ConsumerScene, how: str) -> None:
+async def test_cancelled_handler_releases_its_job_on_failure_but_can_complete_or_snooze(
+    scene: ConsumerScene, how: str
+) -> None:
     (job_id,) = scene.enqueue()
 
     async def handler(job: Claimed) -> object:
@@ -84,7 +86,7 @@ async def test_how_a_handler_answers_its_cancellation(scene: ConsumerScene, how:
             assert scene.size("schedule") == 1
 
 
-async def test_a_handler_that_swallows_its_cancellation_is_not_waited_for_long(scene: ConsumerScene) -> None:
+async def test_stop_releases_the_job_of_a_handler_that_swallows_cancellation(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
     go = asyncio.Event()
 
@@ -104,7 +106,7 @@ async def test_a_handler_that_swallows_its_cancellation_is_not_waited_for_long(s
     assert released(scene, job_id), "its late end was settled"
 
 
-async def test_a_second_stop_hands_back_at_once(scene: ConsumerScene) -> None:
+async def test_second_stop_without_grace_releases_jobs_at_once(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
 
     async def handler(job: Claimed) -> None:
@@ -135,7 +137,7 @@ async def test_a_second_stop_hands_back_at_once(scene: ConsumerScene) -> None:
 
 
 @pytest.mark.usefixtures("no_early_markers")
-async def test_a_function_in_its_thread_is_handed_back_last(scene: ConsumerScene) -> None:
+async def test_stop_releases_thread_jobs_after_coroutine_jobs(scene: ConsumerScene) -> None:
     plain, coroutine = scene.enqueue("plain"), scene.enqueue("coroutine")
     go, awaited = threading.Event(), threading.Event()
     order: list[str] = []
@@ -172,7 +174,7 @@ async def test_a_function_in_its_thread_is_handed_back_last(scene: ConsumerScene
     assert consumer.tally.completed == 0
 
 
-async def test_a_claim_that_nobody_waits_for_is_handed_back(scene: ConsumerScene) -> None:
+async def test_job_claimed_during_stop_is_released_without_running(scene: ConsumerScene) -> None:
     """The stop comes while the claim is under way."""
     async with scene.consuming(beat_ms=MINUTE) as consumer:
         await consumer.parked.reach(1)
@@ -190,7 +192,7 @@ async def test_a_claim_that_nobody_waits_for_is_handed_back(scene: ConsumerScene
     assert released(scene, job_id)
 
 
-async def test_cancelling_every_task_loses_nothing(scene: ConsumerScene) -> None:
+async def test_cancelling_all_asyncio_tasks_releases_running_jobs(scene: ConsumerScene) -> None:
     ids = scene.enqueue(count=4)
 
     async def handler(job: Claimed) -> None:
@@ -204,14 +206,14 @@ async def test_cancelling_every_task_loses_nothing(scene: ConsumerScene) -> None
     assert all(released(scene, job_id) for job_id in ids[:2])
 
 
-async def test_a_stop_before_a_start_and_after_a_stop_does_nothing(scene: ConsumerScene) -> None:
+async def test_stop_is_idempotent(scene: ConsumerScene) -> None:
     async with scene.consuming() as consumer:
         pass
     await consumer.stop()
     await consumer.stop(0)
 
 
-async def test_a_stop_hands_on_the_wake_that_it_may_have_taken(scene: ConsumerScene) -> None:
+async def test_stopping_consumer_wakes_another_consumer(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=MINUTE) as other:
         await other.parked.reach(1)
         async with scene.consuming(beat_ms=MINUTE) as consumer:
@@ -220,7 +222,7 @@ async def test_a_stop_hands_on_the_wake_that_it_may_have_taken(scene: ConsumerSc
         await other.parked.reach(parked + 1)
 
 
-async def test_a_shutdown_ends_while_the_server_is_gone(start_server, queue) -> None:
+async def test_stop_returns_while_the_server_is_down(start_server, queue) -> None:
     server = start_server(aof=True)
     with ConsumerScene(server, queue) as scene:
         scene.enqueue()
@@ -238,7 +240,7 @@ async def test_a_shutdown_ends_while_the_server_is_gone(start_server, queue) -> 
 
 
 @pytest.mark.usefixtures("no_early_markers")
-async def test_a_shutdown_whose_server_is_gone_ends_within_its_sign_off(start_server, queue) -> None:
+async def test_stop_does_not_wait_for_the_call_timeout_when_the_server_is_down(start_server, queue) -> None:
     server = start_server(aof=True)
     with ConsumerScene(server, queue) as scene:
         scene.enqueue(count=3)

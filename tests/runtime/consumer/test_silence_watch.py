@@ -11,7 +11,7 @@ from echomq.runtime.consumer.silence_watch import CHECK_S, SilenceWatch
 
 
 @pytest.mark.parametrize("last_took_s", [0, 1.5 * CHECK_S])
-async def test_a_slow_answer_only_postpones_the_verdict(last_took_s: float) -> None:
+async def test_slow_previous_reply_delays_declaring_the_server_silent(last_took_s: float) -> None:
     loop = asyncio.get_running_loop()
     trip, silent_at = RoundTrip(None, loop.time(), 0), loop.create_future()
     watch = SilenceWatch([trip], lambda: silent_at.set_result(loop.time()))

@@ -20,7 +20,7 @@ from support.consumer_scene import ConsumerScene, until
 JOB = Claimed("JOB0000000000a", b"p", 1, 0, 0)
 
 
-async def test_a_claim_that_comes_back_after_its_lease_is_not_begun(scene: ConsumerScene) -> None:
+async def test_job_is_not_started_if_the_claim_reply_arrives_after_its_lease_expired(scene: ConsumerScene) -> None:
     async with scene.consuming(lease_ms=200, beat_ms=60_000) as consumer:
         await consumer.parked.reach(1)
         scene.enqueue(token=False)
@@ -36,7 +36,7 @@ async def test_a_claim_that_comes_back_after_its_lease_is_not_begun(scene: Consu
     assert [job.attempts > 1 for job in scene.seen] == [True]
 
 
-async def test_a_run_goes_on_when_the_server_has_forgotten_its_claim(scene: ConsumerScene) -> None:
+async def test_running_job_is_not_started_twice_when_the_server_loses_its_claim(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
     go = asyncio.Event()
 
@@ -56,7 +56,7 @@ async def test_a_run_goes_on_when_the_server_has_forgotten_its_claim(scene: Cons
 
 
 @pytest.mark.parametrize("earlier", ["done", "lost", "outdated"])
-def test_an_earlier_run_that_cannot_go_on_decides_the_outcome(earlier: str) -> None:
+def test_reclaimed_job_is_completed_or_postponed_if_its_earlier_run_cannot_continue(earlier: str) -> None:
     old = ActiveJob(JOB._replace(payload=b"old") if earlier == "outdated" else JOB, 1.0)
     old.lost, old.outcome = earlier == "lost", DONE if earlier == "done" else None
     new, other = ActiveJob(JOB._replace(attempts=2), 6.0), ActiveJob(JOB._replace(id="JOB0000000000b"), 6.0)
@@ -65,7 +65,7 @@ def test_an_earlier_run_that_cannot_go_on_decides_the_outcome(earlier: str) -> N
 
 
 @pytest.mark.parametrize("kind", ["coroutine", "thread", "routed"])
-async def test_a_lease_that_ends_between_claim_and_start_is_not_begun(scene: ConsumerScene, kind: str) -> None:
+async def test_job_is_not_started_if_its_lease_expires_between_claim_and_start(scene: ConsumerScene, kind: str) -> None:
     handlers: dict[str, Any] = {
         "coroutine": scene.note,
         "thread": scene.seen.append,

@@ -33,7 +33,7 @@ from support.consumer_scene import ConsumerScene, until
 MINUTE = 60_000
 
 
-async def test_a_life_is_reported_step_by_step(scene: ConsumerScene) -> None:
+async def test_observer_receives_every_job_lifecycle_step_in_order(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
     steps: list[Step] = []
 
@@ -65,7 +65,7 @@ async def test_a_life_is_reported_step_by_step(scene: ConsumerScene) -> None:
     ]
 
 
-async def test_an_occurrence_is_reported_by_the_consumer_that_fires_it(scene: ConsumerScene) -> None:
+async def test_consumer_reports_added_when_it_fires_a_schedule(scene: ConsumerScene) -> None:
     steps: list[Step] = []
     async with aconnect(scene.server.url) as conn:
         now_ms = scene.raw.now_ms()
@@ -76,7 +76,7 @@ async def test_an_occurrence_is_reported_by_the_consumer_that_fires_it(scene: Co
     assert [step for step in steps if isinstance(step, Added)] == [Added(scene.queue, job.id, Admission.ADMITTED)]
 
 
-async def test_the_kinds_of_death_are_distinguished(scene: ConsumerScene) -> None:
+async def test_observer_distinguishes_buried_failed_and_cancelled_jobs(scene: ConsumerScene) -> None:
     steps: list[Step] = []
 
     async def handler(job: Claimed) -> object:
@@ -103,7 +103,7 @@ async def test_the_kinds_of_death_are_distinguished(scene: ConsumerScene) -> Non
     assert [step.job for step in steps if isinstance(step, Failed)] == [ids[1]]
 
 
-async def test_lapses_are_reported(scene: ConsumerScene) -> None:
+async def test_expired_leases_are_reported_as_stalled(scene: ConsumerScene) -> None:
     steps: list[Step] = []
     ids = scene.enqueue(count=2)
     for job_id, stalled in zip(ids, ("0", "1"), strict=True):
@@ -120,7 +120,7 @@ async def test_lapses_are_reported(scene: ConsumerScene) -> None:
     ]
 
 
-async def test_a_limit_that_was_hit_is_reported(scene: ConsumerScene) -> None:
+async def test_reaching_the_concurrency_limit_reports_limit_hit(scene: ConsumerScene) -> None:
     steps: list[Step] = []
     go = asyncio.Event()
 
@@ -136,7 +136,7 @@ async def test_a_limit_that_was_hit_is_reported(scene: ConsumerScene) -> None:
         await until(lambda: consumer.tally.completed == 2)
 
 
-async def test_an_observer_that_raises_is_reported_once_and_harms_no_job(
+async def test_observer_exception_is_logged_once_and_does_not_affect_jobs(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture
 ) -> None:
     def faulty(step: Step) -> None:
@@ -151,7 +151,7 @@ async def test_an_observer_that_raises_is_reported_once_and_harms_no_job(
     assert sum("observer" in record.getMessage() for record in caplog.records) == 1
 
 
-async def test_the_process_has_one_place_that_consumers_tell_unless_given_another(scene: ConsumerScene) -> None:
+async def test_consumer_reports_to_the_global_hub_by_default(scene: ConsumerScene) -> None:
     steps: list[Step] = []
     end = hub.observe(steps.append)
     try:
@@ -164,6 +164,6 @@ async def test_the_process_has_one_place_that_consumers_tell_unless_given_anothe
     assert hub.observers == ()
 
 
-def test_an_observer_is_callable() -> None:
+def test_observe_rejects_a_non_callable() -> None:
     with pytest.raises(InvalidInputError):
         Telemetry().observe("me")  # type: ignore[arg-type]  (the mistake that is refused)

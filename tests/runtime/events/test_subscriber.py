@@ -22,7 +22,7 @@ from support.consumer_scene import ConsumerScene, until
 MINUTE = 60_000
 
 
-async def test_a_life_is_published_step_by_step(scene: ConsumerScene) -> None:
+async def test_job_lifecycle_events_are_published_in_order(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
 
     async def handler(job: Claimed) -> object:
@@ -53,7 +53,7 @@ async def test_a_life_is_published_step_by_step(scene: ConsumerScene) -> None:
     assert str(found[3].error).startswith("ValueError: no")
 
 
-async def test_nothing_is_published_unless_asked(scene: ConsumerScene) -> None:
+async def test_events_are_not_published_by_default(scene: ConsumerScene) -> None:
     scene.enqueue()
     before = scene.calls().get("publish", 0)
     async with scene.consuming(beat_ms=MINUTE) as consumer:
@@ -61,7 +61,7 @@ async def test_nothing_is_published_unless_asked(scene: ConsumerScene) -> None:
     assert scene.calls().get("publish", 0) == before
 
 
-async def test_what_is_no_event_is_left_out_and_counted(scene: ConsumerScene) -> None:
+async def test_malformed_messages_are_skipped_and_counted(scene: ConsumerScene) -> None:
     good = json.dumps({"event": "progress", "job": "J", "progress": "40"})
     async with aconnect(scene.server.url) as conn, events(conn, scene.queue) as received:
         for text in (b"", b"\xff\xfe", b"[]", b'{"event":"x"}', b'{"event":"x","job":"J","n":1}', good):
@@ -73,7 +73,7 @@ async def test_what_is_no_event_is_left_out_and_counted(scene: ConsumerScene) ->
         assert received.malformed == 5
 
 
-async def test_it_survives_a_reconnect(scene: ConsumerScene) -> None:
+async def test_subscription_survives_a_reconnect(scene: ConsumerScene) -> None:
     async with aconnect(scene.server.url, name="listener") as conn, events(conn, scene.queue) as received:
         assert scene.kill_clients("listener") == 1
         await until(lambda: received.restored == 1)
@@ -82,7 +82,7 @@ async def test_it_survives_a_reconnect(scene: ConsumerScene) -> None:
         assert await received.get() == Event("active", "J", {})
 
 
-def test_a_thread_may_wait_for_them(scene: ConsumerScene) -> None:
+def test_blocking_subscriber_can_be_iterated_in_a_thread(scene: ConsumerScene) -> None:
     found: list[Event] = []
     with connect(scene.server.url) as conn, events(conn, scene.queue) as received:
         assert received.get(timeout=0.01) is None
@@ -99,7 +99,7 @@ def test_a_thread_may_wait_for_them(scene: ConsumerScene) -> None:
     assert [event.job for event in found] == ["J0", "J1", "J2"]
 
 
-def test_every_value_is_text() -> None:
+def test_steps_convert_to_readable_events_except_duplicates_and_limit_hits() -> None:
     for step in (
         Added("q", "J", Admission.ADMITTED),
         Added("q", "J", Admission.SCHEDULED),
@@ -114,6 +114,6 @@ def test_every_value_is_text() -> None:
     assert event_of(LimitHit("q", Idle.RATE)) is None
 
 
-def test_events_need_a_connector() -> None:
+def test_events_rejects_a_url_in_place_of_a_connector() -> None:
     with pytest.raises(InvalidInputError, match="connector"):
         events("valkey://localhost", "q")  # type: ignore[call-overload]  (the mistake that is refused)

@@ -8,7 +8,9 @@ from echomq import EchoMQ
 from support.servers import Server
 
 
-def test_it_warns_in_time(server: Server, caplog: pytest.LogCaptureFixture) -> None:
+def test_warning_is_logged_before_the_exclusion_calendar_runs_out(
+    server: Server, caplog: pytest.LogCaptureFixture
+) -> None:
     mq = EchoMQ()
     job = mq.job(name="work")(lambda: None)
     with mq.testing(server.url):

@@ -17,14 +17,14 @@ async def abandon_a_flow(scene: ConsumerScene) -> None:
             answer = await conn.run(plan.send(answer))
 
 
-async def test_an_idle_consumer_finishes_it(scene: ConsumerScene) -> None:
+async def test_idle_consumer_finishes_adding_an_abandoned_flow(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=20):
         for total in (b"121", b"242"):
             await abandon_a_flow(scene)
             await until(lambda total=total: scene.raw.execute("HGET", scene.key("metrics:completed"), "count") == total)
 
 
-async def test_a_pump_finishes_it(scene: ConsumerScene) -> None:
+async def test_pump_finishes_adding_an_abandoned_flow(scene: ConsumerScene) -> None:
     await abandon_a_flow(scene)
     pump = Pump(scene.dial, scene.queue)
     await pump.beat()

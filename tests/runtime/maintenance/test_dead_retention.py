@@ -33,7 +33,7 @@ async def keep(scene: ConsumerScene, most: int | None, age_ms: int | None) -> No
 
 
 @pytest.mark.parametrize("by", ["count", "age"])
-async def test_a_consumer_goes_on_until_nothing_is_to_purge(scene: ConsumerScene, by: str) -> None:
+async def test_consumer_purges_dead_jobs_in_batches_until_within_retention(scene: ConsumerScene, by: str) -> None:
     bury(scene, 40)
     young = bury(scene, 5, died_ms=scene.raw.now_ms())
     await keep(scene, 5 if by == "count" else None, MINUTE if by == "age" else None)
@@ -43,7 +43,7 @@ async def test_a_consumer_goes_on_until_nothing_is_to_purge(scene: ConsumerScene
     assert [each.decode() for each in scene.raw.execute("ZRANGE", scene.key("dead"), 0, -1)] == young
 
 
-async def test_the_pump_does_it_too(scene: ConsumerScene) -> None:
+async def test_pump_purges_dead_jobs_beyond_retention(scene: ConsumerScene) -> None:
     bury(scene, 10)
     await keep(scene, 3, None)
     pump = Pump(scene.dial, scene.queue)
@@ -52,7 +52,7 @@ async def test_the_pump_does_it_too(scene: ConsumerScene) -> None:
     assert scene.size("dead") == 3
 
 
-async def test_without_settings_nothing_is_purged_for_one_call(scene: ConsumerScene) -> None:
+async def test_retention_without_settings_makes_one_call_and_purges_nothing(scene: ConsumerScene) -> None:
     bury(scene, 10)
     async with aconnect(scene.server.url) as conn:
         before = scene.transitions()
@@ -61,7 +61,7 @@ async def test_without_settings_nothing_is_purged_for_one_call(scene: ConsumerSc
     assert scene.size("dead") == 10
 
 
-async def test_a_look_that_finds_nothing_ends_and_the_next_goes_on_where_it_stopped(scene: ConsumerScene) -> None:
+async def test_retention_scan_is_bounded_and_resumes_where_it_stopped(scene: ConsumerScene) -> None:
     now = scene.raw.now_ms()
     bury(scene, 205, died_ms=now)
     old = bury(scene, 3)
@@ -75,7 +75,7 @@ async def test_a_look_that_finds_nothing_ends_and_the_next_goes_on_where_it_stop
     assert scene.size("dead") == 205
 
 
-def test_it_is_looked_at_every_thirtieth_beat() -> None:
+def test_dead_job_purge_runs_every_thirtieth_beat() -> None:
     chores = Chores(ParentDeaths("q", hub), beat_ms=1_000)
     looks = []
     for beat in range(100):
@@ -85,7 +85,7 @@ def test_it_is_looked_at_every_thirtieth_beat() -> None:
     assert looks == [0, RETAIN_BEATS, 2 * RETAIN_BEATS, 3 * RETAIN_BEATS]
 
 
-async def test_a_pile_is_logged_when_it_has_doubled_unless_it_is_bounded(
+async def test_dead_job_warning_repeats_when_the_count_doubles_unless_retention_is_set(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.protocol.views.queue_view.MANY_DEAD", 3)
@@ -100,7 +100,7 @@ async def test_a_pile_is_logged_when_it_has_doubled_unless_it_is_bounded(
     assert scene.size("dead") == 12
 
 
-async def test_a_pump_warns_of_a_pile_too(
+async def test_pump_warns_about_many_dead_jobs(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.protocol.views.queue_view.MANY_DEAD", 3)

@@ -35,7 +35,7 @@ class Hold:
         await self.go.wait()
 
 
-async def test_a_parked_consumer_starts_scheduled_jobs_at_their_instants(scene: ConsumerScene) -> None:
+async def test_idle_consumer_starts_scheduled_jobs_when_due_and_never_early(scene: ConsumerScene) -> None:
     base = scene.raw.now_ms()
     runs: dict[str, int] = {}
 
@@ -49,7 +49,7 @@ async def test_a_parked_consumer_starts_scheduled_jobs_at_their_instants(scene: 
     assert all(runs[job_id] >= due[job_id] for job_id in due), "started early"
 
 
-async def test_a_job_scheduled_ahead_of_the_others_is_heard_of(scene: ConsumerScene) -> None:
+async def test_earlier_job_wakes_the_consumer(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=MINUTE) as consumer:
         scene.schedule(scene.raw.now_ms() + MINUTE)
         await until(lambda: consumer.next_run_ms is not None)
@@ -58,7 +58,7 @@ async def test_a_job_scheduled_ahead_of_the_others_is_heard_of(scene: ConsumerSc
     assert [job.id for job in scene.seen] == [early]
 
 
-async def test_a_retry_and_a_snooze_come_back_without_a_beat(scene: ConsumerScene) -> None:
+async def test_retried_and_snoozed_jobs_run_again_without_a_beat(scene: ConsumerScene) -> None:
     scene.enqueue()
 
     async def handler(job: Claimed) -> object:
@@ -70,7 +70,7 @@ async def test_a_retry_and_a_snooze_come_back_without_a_beat(scene: ConsumerScen
         await until(lambda: consumer.tally.completed == 1)
 
 
-async def test_what_was_due_before_it_started_runs_at_once_in_batches(scene: ConsumerScene) -> None:
+async def test_overdue_jobs_are_promoted_in_batches_at_startup(scene: ConsumerScene) -> None:
     now = scene.raw.now_ms()
     for number in range(25):
         scene.schedule(now - 1_000 + number, token=False)
@@ -78,7 +78,7 @@ async def test_what_was_due_before_it_started_runs_at_once_in_batches(scene: Con
         await until(lambda: consumer.tally.completed == 25)
 
 
-async def test_jobs_are_claimed_beside_a_promotion_but_no_second_one_leaves(
+async def test_claims_overlap_a_promotion_but_only_one_promotion_is_in_flight(
     scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     send = Fetcher.send
@@ -102,7 +102,7 @@ async def test_jobs_are_claimed_beside_a_promotion_but_no_second_one_leaves(
     assert max(under_way) == (2, 1), "two round trips, one promotion"
 
 
-async def test_timed_work_and_lapses_are_seen_to_in_the_middle_of_a_backlog(scene: ConsumerScene) -> None:
+async def test_due_and_stalled_jobs_run_during_an_endless_backlog(scene: ConsumerScene) -> None:
     async def refill(job: Claimed) -> None:
         scene.seen.append(job)
         scene.enqueue(token=False)
@@ -117,7 +117,7 @@ async def test_timed_work_and_lapses_are_seen_to_in_the_middle_of_a_backlog(scen
         await until(lambda: {timed, lapsed} <= {job.id for job in scene.seen}, "both, though the backlog never ends")
 
 
-async def test_a_schedule_fires_on_its_grid_without_a_beat(scene: ConsumerScene) -> None:
+async def test_schedule_fires_at_fixed_intervals_without_a_beat(scene: ConsumerScene) -> None:
     first = scene.raw.now_ms() + 100
     scene.recur("tick", 100, first)
     async with scene.consuming(beat_ms=MINUTE) as consumer:
@@ -129,7 +129,7 @@ async def test_a_schedule_fires_on_its_grid_without_a_beat(scene: ConsumerScene)
     assert len(scene.seen) <= (score - first) // 100
 
 
-async def test_a_full_consumer_goes_on_firing(scene: ConsumerScene) -> None:
+async def test_full_consumer_keeps_firing_schedules(scene: ConsumerScene) -> None:
     """Nobody else is there to do it, and a slot that is missed is missed for good."""
     scene.enqueue("first")
     go = asyncio.Event()
@@ -151,7 +151,7 @@ async def test_a_full_consumer_goes_on_firing(scene: ConsumerScene) -> None:
         assert fired <= (score - first) // 50 + 1
 
 
-async def test_a_schedule_that_cannot_be_read_stops_nothing_else(scene: ConsumerScene, caplog) -> None:
+async def test_unreadable_schedule_does_not_block_other_schedules_or_jobs(scene: ConsumerScene, caplog) -> None:
     now = scene.raw.now_ms()
     scene.raw.execute("HSET", scene.key("repeat:broken"), "every_ms", "often", "template", "x")
     scene.raw.execute("ZADD", scene.key("repeat"), now - MINUTE, "broken")
@@ -163,7 +163,7 @@ async def test_a_schedule_that_cannot_be_read_stops_nothing_else(scene: Consumer
     assert len([r for r in caplog.records if "broken" in r.getMessage()]) == 1
 
 
-async def test_a_schedule_that_nobody_may_fire_is_not_spun_on(scene: ConsumerScene) -> None:
+async def test_due_schedule_causes_no_busy_loop_with_pump_disabled(scene: ConsumerScene) -> None:
     scene.recur("tick", 100, scene.raw.now_ms())
     async with scene.consuming(beat_ms=MINUTE, pump=False) as consumer:
         await consumer.parked.reach(1)
@@ -174,7 +174,7 @@ async def test_a_schedule_that_nobody_may_fire_is_not_spun_on(scene: ConsumerSce
     assert scene.size("repeat") == 1
 
 
-async def test_a_schedule_that_nobody_may_fire_hides_no_job(scene: ConsumerScene) -> None:
+async def test_due_schedule_does_not_hide_a_scheduled_job_with_pump_disabled(scene: ConsumerScene) -> None:
     now_ms = scene.raw.now_ms()
     scene.recur("tick", 100, now_ms)
     async with scene.consuming(beat_ms=MINUTE, pump=False) as consumer:
@@ -190,7 +190,7 @@ def timer_for(due_ms: int) -> DueTimer:
     return timer
 
 
-def test_one_of_many_parked_consumers_keeps_the_time() -> None:
+def test_only_one_of_many_idle_consumers_keeps_the_timer() -> None:
     """`bench/idle.py` counts the calls that this saves."""
     timers = [timer_for(1_000) for _ in range(12)]
     for second in range(1, 5):
@@ -207,7 +207,7 @@ def test_one_of_many_parked_consumers_keeps_the_time() -> None:
             timer.note_parking()
 
 
-def test_only_the_one_on_duty_offers_it_and_only_once_until_it_parks() -> None:
+def test_only_the_timer_owner_hands_off_and_only_once_per_busy_period() -> None:
     timer = timer_for(1_000)
     timer.on_duty = False
     assert not timer.note_work(is_full=True)
@@ -217,7 +217,7 @@ def test_only_the_one_on_duty_offers_it_and_only_once_until_it_parks() -> None:
         assert [timer.note_work(is_full=True) for _ in range(3)] == [True, False, False]
 
 
-async def test_a_consumer_that_promotes_second_is_off_duty_until_its_next_wake(scene: ConsumerScene) -> None:
+async def test_consumer_that_loses_the_promotion_race_drops_its_timer_until_woken(scene: ConsumerScene) -> None:
     later_ms = scene.raw.now_ms() + HOUR
     scene.schedule(later_ms, token=False)
     async with scene.consuming(beat_ms=HOUR) as consumer:
@@ -232,7 +232,7 @@ async def test_a_consumer_that_promotes_second_is_off_duty_until_its_next_wake(s
         await until(lambda: timer.fires_at() is not None)
 
 
-async def test_the_one_on_duty_whose_slots_are_full_hands_the_time_on(scene: ConsumerScene) -> None:
+async def test_full_consumer_hands_off_the_timer(scene: ConsumerScene) -> None:
     hold = Hold()
     async with scene.consuming(hold, beat_ms=HOUR) as first:
         await first.parked.reach(1)
@@ -249,7 +249,7 @@ async def test_the_one_on_duty_whose_slots_are_full_hands_the_time_on(scene: Con
             hold.go.set()
 
 
-async def test_the_death_of_the_one_on_duty_costs_one_beat_once(scene: ConsumerScene) -> None:
+async def test_consumer_takes_over_the_timer_one_beat_after_its_owner_dies(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=MINUTE) as other:
         await other.parked.reach(1)
         # As after the death of the one on duty: nobody keeps the time, and nobody tells of what is scheduled.
@@ -263,7 +263,9 @@ async def test_the_death_of_the_one_on_duty_costs_one_beat_once(scene: ConsumerS
         assert other.beats.count == beats
 
 
-async def test_a_full_consumer_whose_beat_finds_nobody_on_duty_takes_the_time_over(scene: ConsumerScene) -> None:
+async def test_full_consumer_promotes_overdue_jobs_at_its_beat_when_the_timer_has_no_owner(
+    scene: ConsumerScene,
+) -> None:
     hold = Hold()
     async with scene.consuming(hold, beat_ms=MINUTE) as full:
         scene.enqueue()
@@ -296,7 +298,7 @@ async def test_an_idle_beat_costs_two_commands(scene: ConsumerScene) -> None:
     assert after - before <= 2 * (beats + 1) + looks
 
 
-async def test_a_stop_while_schedules_fire_does_not_sit_out_its_grace(
+async def test_stop_while_firing_schedules_does_not_wait_out_the_grace_period(
     scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     firing, go_on = asyncio.Event(), asyncio.Event()

@@ -12,7 +12,7 @@ MINUTE = 60_000
 JOBS = 10
 
 
-async def test_a_job_that_a_worker_hands_on_is_claimed_by_another_next_time(scene: ConsumerScene) -> None:
+async def test_postponed_unknown_job_is_next_claimed_by_another_worker(scene: ConsumerScene) -> None:
     old: list[str] = []
 
     async def unknown(job: Claimed) -> Later:
@@ -34,7 +34,7 @@ async def test_a_job_that_a_worker_hands_on_is_claimed_by_another_next_time(scen
         assert one.tally.completed == 0
 
 
-async def test_two_that_do_not_know_it_do_not_bounce_wakes(scene: ConsumerScene) -> None:
+async def test_two_workers_do_not_wake_each_other_endlessly_over_an_unknown_job(scene: ConsumerScene) -> None:
     async def unknown(job: Claimed) -> Later:
         scene.seen.append(job)
         return Later(MINUTE, yield_time=True)
@@ -49,7 +49,7 @@ async def test_two_that_do_not_know_it_do_not_bounce_wakes(scene: ConsumerScene)
         assert one.parked.count + two.parked.count < 12
 
 
-async def test_one_that_is_alone_takes_the_time_back_at_its_beat(scene: ConsumerScene) -> None:
+async def test_lone_worker_claims_an_unknown_job_again_at_its_beat(scene: ConsumerScene) -> None:
     async def unknown(job: Claimed) -> Later:
         scene.seen.append(job)
         return Later(20, yield_time=True)

@@ -44,7 +44,7 @@ def outbox(scene: ConsumerScene) -> int:
     return int(scene.raw.execute("LLEN", scene.key("flow:outbox")))
 
 
-async def test_a_completion_releases_the_parent_at_once_with_its_result(
+async def test_completed_children_release_the_parent_at_once_with_their_results(
     scene: ConsumerScene, other: ConsumerScene
 ) -> None:
     parent = await flow(scene, other, children=3)
@@ -62,7 +62,7 @@ async def test_a_completion_releases_the_parent_at_once_with_its_result(
     assert outbox(scene) == 0
 
 
-async def test_a_death_fails_the_parent_at_once(scene: ConsumerScene, other: ConsumerScene) -> None:
+async def test_dead_child_fails_the_parent_at_once(scene: ConsumerScene, other: ConsumerScene) -> None:
     parent = await flow(scene, other)
 
     async def handler(job: Claimed) -> Bury:
@@ -74,7 +74,7 @@ async def test_a_death_fails_the_parent_at_once(scene: ConsumerScene, other: Con
     assert outbox(scene) == 0
 
 
-async def test_a_sweep_that_buries_signals_too(scene: ConsumerScene, other: ConsumerScene) -> None:
+async def test_parent_is_notified_when_its_child_dies_by_stalling(scene: ConsumerScene, other: ConsumerScene) -> None:
     parent = await flow(scene, other, on_death=OnDeath.IGNORE)
     async with aconnect(scene.server.url) as conn:
         claims = await conn.run(jobs.claim_many(scene.queue, 1))
@@ -86,7 +86,7 @@ async def test_a_sweep_that_buries_signals_too(scene: ConsumerScene, other: Cons
     assert outbox(scene) == 0
 
 
-async def test_what_a_dead_worker_has_left_is_delivered_at_a_beat(scene: ConsumerScene, other: ConsumerScene) -> None:
+async def test_notice_left_by_a_dead_worker_is_delivered_at_a_beat(scene: ConsumerScene, other: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=30) as consumer:
         await consumer.parked.reach(1)
         parent = await flow(scene, other)
@@ -117,7 +117,7 @@ async def test_a_malformed_entry_is_set_aside_logged_and_counted(
     assert sum("set aside" in record.getMessage() for record in caplog.records) >= 4
 
 
-async def test_batches_are_bounded_and_everything_goes(scene: ConsumerScene, other: ConsumerScene) -> None:
+async def test_deliver_drains_an_outbox_larger_than_one_batch(scene: ConsumerScene, other: ConsumerScene) -> None:
     parent = await flow(scene, other, children=25)
     async with aconnect(scene.server.url) as conn:
         claims = await conn.run(jobs.claim_many(scene.queue, 25))
@@ -128,7 +128,7 @@ async def test_batches_are_bounded_and_everything_goes(scene: ConsumerScene, oth
     assert other.row(parent)["state"] == "pending"
 
 
-async def test_an_entry_that_its_parents_server_refuses_stays_and_holds_no_other_up(
+async def test_refused_notice_stays_in_the_outbox_without_blocking_others(
     scene: ConsumerScene, other: ConsumerScene, caplog: pytest.LogCaptureFixture
 ) -> None:
     parent = await flow(scene, other, children=2)
@@ -155,7 +155,7 @@ async def test_an_entry_that_its_parents_server_refuses_stays_and_holds_no_other
     assert other.row(refused)["state"] == "pending"
 
 
-async def test_two_pumps_side_by_side_lose_nothing_and_count_once(scene: ConsumerScene, other: ConsumerScene) -> None:
+async def test_concurrent_deliveries_count_each_notice_exactly_once(scene: ConsumerScene, other: ConsumerScene) -> None:
     parent = await flow(scene, other, children=60)
     async with aconnect(scene.server.url) as conn, aconnect(scene.server.url) as second:
         claims = await conn.run(jobs.claim_many(scene.queue, 60))
@@ -168,7 +168,9 @@ async def test_two_pumps_side_by_side_lose_nothing_and_count_once(scene: Consume
     assert outbox(scene) == 0
 
 
-async def test_the_last_settlements_of_a_shutdown_are_signalled_too(scene: ConsumerScene, other: ConsumerScene) -> None:
+async def test_parent_is_notified_of_a_child_that_finishes_during_shutdown(
+    scene: ConsumerScene, other: ConsumerScene
+) -> None:
     parent = await flow(scene, other)
     go = asyncio.Event()
 
@@ -194,7 +196,7 @@ async def chain(scene: ConsumerScene, *above: ConsumerScene, on_death: OnDeath =
     return ids
 
 
-async def test_a_death_goes_up_through_all_queues_at_once(
+async def test_child_death_propagates_to_ancestors_in_all_queues_at_once(
     scene: ConsumerScene, other: ConsumerScene, server: Server
 ) -> None:
     with (
@@ -214,7 +216,7 @@ async def test_a_death_goes_up_through_all_queues_at_once(
         assert {each.row(parent)["state"] for each, parent in zip(scenes, parents, strict=True)} == {"dead"}
 
 
-async def test_a_relayed_death_that_is_ignored_releases_at_once(
+async def test_ignored_death_of_a_middle_job_releases_the_root_at_once(
     scene: ConsumerScene, other: ConsumerScene, server: Server
 ) -> None:
     with ConsumerScene(server, scene.queue + "-third") as third:
@@ -230,7 +232,7 @@ async def test_a_relayed_death_that_is_ignored_releases_at_once(
             assert outbox(other) == 0
 
 
-async def test_a_relayed_death_that_its_parents_server_refuses_stays_for_the_next_pump(
+async def test_refused_notice_to_a_grandparent_stays_for_the_next_delivery(
     scene: ConsumerScene, other: ConsumerScene, server: Server
 ) -> None:
     with ConsumerScene(server, scene.queue + "-third") as third:
@@ -247,7 +249,7 @@ async def test_a_relayed_death_that_its_parents_server_refuses_stays_for_the_nex
         assert third.row(root)["state"] == "dead"
 
 
-async def test_a_death_that_comes_again_when_all_live_again_is_taken_out_without_effect(
+async def test_duplicate_death_notice_is_dropped_after_parent_and_child_are_retried(
     scene: ConsumerScene, other: ConsumerScene
 ) -> None:
     parent = await flow(scene, other)
@@ -271,7 +273,7 @@ async def test_a_death_that_comes_again_when_all_live_again_is_taken_out_without
     assert other.row(parent)["state"] == "pending"
 
 
-async def test_a_death_that_comes_again_while_the_child_is_still_dead_kills_the_parent_again(
+async def test_duplicate_death_notice_fails_a_retried_parent_if_the_child_is_still_dead(
     scene: ConsumerScene, other: ConsumerScene
 ) -> None:
     parent = await flow(scene, other)

@@ -30,7 +30,7 @@ def known(scene: ConsumerScene) -> dict[str, dict[str, object]]:
     return {name.decode(): json.loads(info) for name, info in zip(flat[::2], flat[1::2], strict=True)}
 
 
-async def test_it_says_who_it_is_from_its_start_to_its_stop(scene: ConsumerScene) -> None:
+async def test_worker_is_registered_with_its_details_from_start_to_stop(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=MINUTE, concurrency=7):
         await until(lambda: known(scene))
         ((name, info),) = known(scene).items()
@@ -45,7 +45,7 @@ async def test_it_says_who_it_is_from_its_start_to_its_stop(scene: ConsumerScene
     assert known(scene) == {}
 
 
-async def test_it_names_up_to_twenty_of_the_active_jobs(scene: ConsumerScene) -> None:
+async def test_heartbeat_lists_at_most_twenty_active_job_ids(scene: ConsumerScene) -> None:
     ids = scene.enqueue(count=25)
     go = asyncio.Event()
 
@@ -74,7 +74,7 @@ async def test_consumers_of_one_worker_share_a_name(scene: ConsumerScene) -> Non
     assert identity(("q",)).name != identity(("q",)).name
 
 
-async def test_a_pool_says_the_longest_lease_of_its_consumers(scene: ConsumerScene) -> None:
+async def test_pool_heartbeat_reports_the_longest_lease_of_its_consumers(scene: ConsumerScene) -> None:
     def leases() -> list[object]:
         return [info["lease_ms"] for info in known(scene).values()]
 
@@ -87,9 +87,7 @@ async def test_a_pool_says_the_longest_lease_of_its_consumers(scene: ConsumerSce
 
 @pytest.mark.parametrize("pooled", [False, True])
 @pytest.mark.usefixtures("no_timed_commands")
-async def test_it_registers_again_at_its_next_beat_when_its_queue_is_obliterated(
-    scene: ConsumerScene, pooled: bool
-) -> None:
+async def test_worker_registers_again_after_its_queue_is_obliterated(scene: ConsumerScene, pooled: bool) -> None:
     async with AsyncExitStack() as stack:
         conn = await stack.enter_async_context(aconnect(scene.server.url))
         if pooled:
@@ -112,7 +110,7 @@ async def test_it_registers_again_at_its_next_beat_when_its_queue_is_obliterated
     assert known(scene) == {}
 
 
-async def test_a_registry_that_is_none_is_not_written_to_at_every_beat(
+async def test_registry_key_of_the_wrong_type_is_not_retried_at_every_beat(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture
 ) -> None:
     scene.raw.execute("SET", scene.key("workers"), "no sorted set")
@@ -127,7 +125,7 @@ async def test_a_registry_that_is_none_is_not_written_to_at_every_beat(
     assert len([each for each in caplog.records if "background: degraded beat" in each.getMessage()]) == 1
 
 
-async def test_what_keeps_failing_is_tried_ever_more_slowly_whatever_else_succeeds(
+async def test_failing_heartbeat_keeps_backing_off_while_other_chores_succeed(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture
 ) -> None:
     def failures() -> int:

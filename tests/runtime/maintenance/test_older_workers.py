@@ -10,7 +10,9 @@ from support.servers import Server
 
 
 @pytest.mark.parametrize(("info", "warnings"), [('{"version": "0.1.0"}', 1), ('{"version": "0.4.0"}', 0), ("[]", 0)])
-def test_it_warns_of_an_older_one(server: Server, queue: str, caplog, info: str, warnings: int) -> None:
+def test_worker_warns_once_when_an_older_version_serves_its_queue(
+    server: Server, queue: str, caplog, info: str, warnings: int
+) -> None:
     with EchoMQ(server.url, default_queue=queue) as mq:
         mq.job(name="work")(lambda: None).enqueue()
         mq.run(workers.beat(queue, "other", info))

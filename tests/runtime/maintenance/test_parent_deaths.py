@@ -93,7 +93,7 @@ def chained(leaf: str, *above: tuple[str, str], error: str) -> list[tuple[str, s
     return out
 
 
-async def test_a_verdict_that_buries_reports_every_level_once(
+async def test_burying_a_child_reports_each_ancestor_death_once(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture
 ) -> None:
     q, death_log = scene.queue, DeathLog()
@@ -110,7 +110,7 @@ async def test_a_verdict_that_buries_reports_every_level_once(
     ]
 
 
-async def test_a_tree_of_eight_levels_is_reported_to_its_root(scene: ConsumerScene) -> None:
+async def test_deaths_are_reported_up_to_the_root_of_an_eight_level_flow(scene: ConsumerScene) -> None:
     death_log = DeathLog()
     *above, (leaf,) = await add(scene, *[scene.queue] * flows.MAX_LEVELS)
     async with scene.consuming(bury, beat_ms=MINUTE, watch=death_log.watch):
@@ -118,7 +118,7 @@ async def test_a_tree_of_eight_levels_is_reported_to_its_root(scene: ConsumerSce
     assert [job for _, job, _ in death_log.above(leaf)] == [job_id for (job_id,) in reversed(above)]
 
 
-async def test_of_many_children_that_die_in_many_workers_one_reports_the_parent(scene: ConsumerScene) -> None:
+async def test_parent_death_is_reported_once_when_children_die_in_several_workers(scene: ConsumerScene) -> None:
     q, death_log = scene.queue, DeathLog()
     (top,), (mid,), leaves = await add(scene, q, q, q, leaves=20)
     async with AsyncExitStack() as stack:
@@ -128,7 +128,7 @@ async def test_of_many_children_that_die_in_many_workers_one_reports_the_parent(
     assert sorted(job for _, job, _ in death_log.above(*leaves)) == sorted((mid, top))
 
 
-async def test_a_child_whose_death_is_ignored_reports_nobody(scene: ConsumerScene) -> None:
+async def test_ignored_child_death_reports_no_parent_death(scene: ConsumerScene) -> None:
     death_log = DeathLog()
     (parent,), (leaf,) = await add(scene, scene.queue, scene.queue, on_death=OnDeath.IGNORE)
 
@@ -141,7 +141,7 @@ async def test_a_child_whose_death_is_ignored_reports_nobody(scene: ConsumerScen
 
 
 @pytest.mark.parametrize("sweeper", ["consumer", "metronome", "loop"])
-async def test_a_sweep_reports_the_parents_too(scene: ConsumerScene, sweeper: str) -> None:
+async def test_stalled_sweep_reports_parent_deaths(scene: ConsumerScene, sweeper: str) -> None:
     q, death_log = scene.queue, DeathLog()
     (top,), (mid,), (leaf,) = await add(scene, q, q, q)
     await lapse(scene, leaf)
@@ -157,9 +157,7 @@ async def test_a_sweep_reports_the_parents_too(scene: ConsumerScene, sweeper: st
     assert death_log.above(leaf) == chained(leaf, (q, mid), (q, top), error="stalled")
 
 
-async def test_a_signal_that_a_worker_delivers_reports_the_parents_in_the_other_queue(
-    scene: ConsumerScene, other: ConsumerScene
-) -> None:
+async def test_worker_reports_parent_deaths_in_another_queue(scene: ConsumerScene, other: ConsumerScene) -> None:
     p, death_log = other.queue, DeathLog()
     (top,), (mid,), (leaf,) = await add(scene, p, p, scene.queue)
     async with scene.consuming(bury, beat_ms=MINUTE, watch=death_log.watch):
@@ -179,7 +177,7 @@ async def test_two_pumps_report_each_parent_once(scene: ConsumerScene, other: Co
     assert sorted(step.job for step in death_log.dead) == sorted(parents)
 
 
-async def test_a_death_that_is_relayed_over_three_queues_is_reported_at_each(
+async def test_deaths_propagated_across_three_queues_are_all_reported(
     scene: ConsumerScene, other: ConsumerScene
 ) -> None:
     death_log, q, p, t = DeathLog(), scene.queue, other.queue, scene.queue + "-third"
@@ -217,7 +215,7 @@ async def test_a_parent_that_was_dead_already_is_not_reported_again(scene: Consu
     assert other.row(far)["state"] == scene.row(near)["state"] == "dead"
 
 
-async def test_another_life_and_another_death_are_reported_anew(scene: ConsumerScene) -> None:
+async def test_parent_death_is_reported_again_after_a_retry(scene: ConsumerScene) -> None:
     q, death_log = scene.queue, DeathLog()
     (parent,), (leaf,) = await add(scene, q, q)
     async with scene.consuming(bury, beat_ms=MINUTE, watch=death_log.watch), aconnect(scene.server.url) as conn:
@@ -228,7 +226,7 @@ async def test_another_life_and_another_death_are_reported_anew(scene: ConsumerS
     assert [step.job for step in death_log.dead] == [leaf, parent] * 2
 
 
-async def test_a_cancelled_active_job_reports_its_parent(scene: ConsumerScene) -> None:
+async def test_cancelling_an_active_child_reports_the_parent_death(scene: ConsumerScene) -> None:
     q, steps = scene.queue, list[Step]()
     (parent,), (leaf,) = await add(scene, q, q)
 
@@ -248,7 +246,7 @@ async def test_a_cancelled_active_job_reports_its_parent(scene: ConsumerScene) -
     assert ends[1].job == parent
 
 
-async def test_they_are_published_with_the_others(scene: ConsumerScene) -> None:
+async def test_parent_deaths_are_published_as_dead_events(scene: ConsumerScene) -> None:
     q = scene.queue
     (top,), (mid,), (leaf,) = await add(scene, q, q, q)
     found: list[str | None] = []
@@ -264,7 +262,7 @@ async def test_they_are_published_with_the_others(scene: ConsumerScene) -> None:
     assert found == [leaf, mid, top]
 
 
-async def test_it_is_reported_before_a_worker_has_stopped(scene: ConsumerScene) -> None:
+async def test_parent_death_is_reported_before_stop_returns(scene: ConsumerScene) -> None:
     q, death_log = scene.queue, DeathLog()
     _, (leaf,) = await add(scene, q, q)
     go = asyncio.Event()
@@ -282,7 +280,7 @@ async def test_it_is_reported_before_a_worker_has_stopped(scene: ConsumerScene) 
         assert len(death_log.above(leaf)) == 1
 
 
-async def test_an_outbox_that_cannot_be_read_keeps_nobody_from_being_reported(scene: ConsumerScene) -> None:
+async def test_unreadable_outbox_does_not_block_parent_death_reports(scene: ConsumerScene) -> None:
     q, death_log = scene.queue, DeathLog()
     scene.raw.execute("SET", scene.key("flow:outbox"), "no list")
     _, (leaf,) = await add(scene, q, q)
@@ -293,7 +291,7 @@ async def test_an_outbox_that_cannot_be_read_keeps_nobody_from_being_reported(sc
     scene.raw.execute("DEL", scene.key("flow:outbox"))
 
 
-async def test_nothing_is_looked_at_while_nobody_observes(scene: ConsumerScene, other: ConsumerScene) -> None:
+async def test_report_sends_no_commands_without_observers(scene: ConsumerScene, other: ConsumerScene) -> None:
     for queue in (scene.queue, other.queue):
         await add(scene, queue, scene.queue)
     spent: list[int] = []
@@ -311,7 +309,7 @@ async def test_nothing_is_looked_at_while_nobody_observes(scene: ConsumerScene, 
     assert spent[1] > 0
 
 
-async def test_a_job_without_a_parent_costs_one_look(scene: ConsumerScene) -> None:
+async def test_dead_job_without_a_parent_costs_one_hmget(scene: ConsumerScene) -> None:
     scene.enqueue()
     job_id = await dies(scene)
     parent_deaths = ParentDeaths(scene.queue, Telemetry(lambda _: None))
@@ -322,7 +320,7 @@ async def test_a_job_without_a_parent_costs_one_look(scene: ConsumerScene) -> No
         assert scene.calls().get("hmget", 0) - before == 1
 
 
-async def test_a_look_that_fails_is_reported_and_harms_nobody(
+async def test_failed_parent_lookup_is_logged_and_does_not_block_other_reports(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture
 ) -> None:
     q, death_log = scene.queue, DeathLog()

@@ -42,7 +42,7 @@ def pending(scene: ConsumerScene) -> dict[str, dict[str, Any]]:
     return {each: json.loads(scene.row(each)["payload"]) for each in ids}
 
 
-async def test_all_fire_at_once_with_new_ids_and_only_for_one_worker(scene: ConsumerScene) -> None:
+async def test_prepared_schedules_fire_together_once_with_fresh_ids(scene: ConsumerScene) -> None:
     async with aconnect(scene.server.url) as conn:
         slot = await put_many(conn, scene, -1)
         first, second = [await prepared(conn, scene, slot) for _ in range(2)]
@@ -55,7 +55,7 @@ async def test_all_fire_at_once_with_new_ids_and_only_for_one_worker(scene: Cons
 
 
 @pytest.mark.parametrize("why", ["early", "paused"])
-async def test_none_fires_early_or_in_a_paused_queue(scene: ConsumerScene, why: str) -> None:
+async def test_prepared_schedules_do_not_fire_early_or_in_a_paused_queue(scene: ConsumerScene, why: str) -> None:
     async with aconnect(scene.server.url) as conn:
         slot = await put_many(conn, scene, HOUR if why == "early" else -1)
         runner = await prepared(conn, scene, slot)
@@ -65,7 +65,7 @@ async def test_none_fires_early_or_in_a_paused_queue(scene: ConsumerScene, why: 
     assert not pending(scene)
 
 
-async def test_changes_since_the_preparation_count(scene: ConsumerScene) -> None:
+async def test_schedule_changes_after_preparation_take_effect(scene: ConsumerScene) -> None:
     async with aconnect(scene.server.url) as conn:
         slot = await put_many(conn, scene, -1)
         runner = await prepared(conn, scene, slot)
@@ -76,14 +76,14 @@ async def test_changes_since_the_preparation_count(scene: ConsumerScene) -> None
     assert sorted(each["job"] for each in pending(scene).values()) == ["j"] * (MANY - 3) + ["new"]
 
 
-async def test_a_worker_that_stood_still_catches_up_as_usual(scene: ConsumerScene) -> None:
+async def test_outdated_prepared_fires_fall_back_to_normal_catch_up(scene: ConsumerScene) -> None:
     async with aconnect(scene.server.url) as conn:
         slot = await put_many(conn, scene, -HOUR)
         await (await prepared(conn, scene, slot)).fire(conn, slot + HOUR)
     assert {each["slot_ms"] for each in pending(scene).values()} == {slot + HOUR}
 
 
-async def test_a_consumer_prepares_by_itself_up_to_a_limit(
+async def test_consumer_prepares_fires_automatically_up_to_the_limit(
     scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for module in (prepared_fires, schedule_runner):

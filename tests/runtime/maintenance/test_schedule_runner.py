@@ -46,7 +46,7 @@ def stored(scene: ConsumerScene, field: str, name: str = "n") -> int:
     ("policy", "limit", "expected"),
     [("skip", None, []), ("one", None, [4]), ("all", 3, [2, 3, 4]), ("all", 9, [0, 1, 2, 3, 4])],
 )
-async def test_five_missed_slots_are_caught_up_with_by_policy(
+async def test_missed_runs_follow_the_catch_up_policy(
     scene: ConsumerScene, line: str | None, policy: str, limit: int | None, expected: list[int]
 ) -> None:
     now = scene.raw.now_ms()
@@ -62,7 +62,7 @@ async def test_five_missed_slots_are_caught_up_with_by_policy(
     assert stored(scene, "slot_ms") == first + 5 * HOUR
 
 
-async def test_two_hundred_slots_of_half_a_second_are_exact_however_late_the_sweeps(scene: ConsumerScene) -> None:
+async def test_half_second_schedule_keeps_exact_times_when_fired_late(scene: ConsumerScene) -> None:
     random, first = Random(5), scene.raw.now_ms() - 110_000
     async with aconnect(scene.server.url) as conn:
         await put(conn, scene, hourly(every_ms=500, catch_up="all", catch_up_limit=100), first)
@@ -75,7 +75,7 @@ async def test_two_hundred_slots_of_half_a_second_are_exact_however_late_the_swe
     assert found == [first + n * 500 for n in range(len(found))]
 
 
-async def test_a_clock_that_steps_back_fires_no_slot_twice(scene: ConsumerScene) -> None:
+async def test_clock_stepping_back_fires_no_run_twice(scene: ConsumerScene) -> None:
     first = scene.raw.now_ms() // HOUR * HOUR - 9 * HOUR
     async with aconnect(scene.server.url) as conn:
         await put(conn, scene, hourly(), first)
@@ -84,7 +84,7 @@ async def test_a_clock_that_steps_back_fires_no_slot_twice(scene: ConsumerScene)
     assert slots(scene) == [first + n * HOUR for n in (1, 3, 4)]
 
 
-async def test_jitter_moves_the_score_and_never_the_slot(scene: ConsumerScene) -> None:
+async def test_jitter_shifts_the_due_time_but_not_the_scheduled_time(scene: ConsumerScene) -> None:
     first = scene.raw.now_ms() // HOUR * HOUR - 30 * HOUR
     async with aconnect(scene.server.url) as conn:
         await put(conn, scene, hourly(jitter_ms=HOUR // 2), first)
@@ -99,14 +99,14 @@ async def test_jitter_moves_the_score_and_never_the_slot(scene: ConsumerScene) -
     assert slots(scene) == [first + n * HOUR for n in range(11)]
 
 
-async def test_a_fast_host_fires_nothing_early(scene: ConsumerScene) -> None:
+async def test_fast_host_clock_does_not_fire_a_schedule_early(scene: ConsumerScene) -> None:
     async with aconnect(scene.server.url) as conn:
         await put(conn, scene, hourly(), scene.raw.now_ms() + HOUR // 2)
         assert await ScheduleRunner(scene.queue).fire(conn, scene.raw.now_ms() + 9 * HOUR) == 0
     assert scene.size("pending") == 0
 
 
-async def test_many_pumps_fire_each_slot_once(scene: ConsumerScene) -> None:
+async def test_concurrent_runners_fire_each_run_once(scene: ConsumerScene) -> None:
     first = scene.raw.now_ms() // HOUR * HOUR - 40 * HOUR
     pumps = [(await aconnect(scene.server.url), ScheduleRunner(scene.queue)) for _ in range(4)]
     await put(pumps[0][0], scene, hourly(), first)
@@ -117,7 +117,7 @@ async def test_many_pumps_fire_each_slot_once(scene: ConsumerScene) -> None:
     assert slots(scene) == [first + n * HOUR for n in range(20)]
 
 
-async def test_what_was_changed_between_reading_and_firing_is_read_again(scene: ConsumerScene) -> None:
+async def test_schedule_changed_between_read_and_fire_is_read_again(scene: ConsumerScene) -> None:
     first = scene.raw.now_ms() - 5
 
     def meddling() -> str:
@@ -135,7 +135,7 @@ async def test_what_was_changed_between_reading_and_firing_is_read_again(scene: 
     }  # fmt: skip
 
 
-async def test_an_id_that_is_taken_is_minted_again(scene: ConsumerScene) -> None:
+async def test_fire_mints_a_new_id_after_a_collision(scene: ConsumerScene) -> None:
     (taken,) = scene.enqueue(payload='{"slot_ms":0}')
     ids = iter([taken, mint()])
     first = scene.raw.now_ms() - 5
@@ -146,7 +146,7 @@ async def test_an_id_that_is_taken_is_minted_again(scene: ConsumerScene) -> None
 
 
 @pytest.mark.parametrize("template", [b"\x83m\0\xff", b'{"v":2,"job":"j"}', b"{}", b'["v"]', b"", b'{"v":1,"job":5}'])
-async def test_what_is_no_envelope_is_admitted_as_it_is(scene: ConsumerScene, template: bytes) -> None:
+async def test_non_envelope_template_is_enqueued_unchanged(scene: ConsumerScene, template: bytes) -> None:
     async with aconnect(scene.server.url) as conn:
         await put(conn, scene, hourly(), scene.raw.now_ms() - 5)
         scene.raw.execute("HSET", scene.key("cron:n"), "template", template)
@@ -158,7 +158,7 @@ async def test_what_is_no_envelope_is_admitted_as_it_is(scene: ConsumerScene, te
     assert (len(ids), payloads) == (2, {template})
 
 
-async def test_a_plain_occurrence_carries_the_newest_slot_that_has_come(scene: ConsumerScene) -> None:
+async def test_repeat_run_carries_the_latest_due_scheduled_time(scene: ConsumerScene) -> None:
     now = scene.raw.now_ms()
     first = now - 10_500
     scene.recur("r", 1_000, first, template=' {"v": 1, "job": "j", "more": [1]} \n')
@@ -167,7 +167,7 @@ async def test_a_plain_occurrence_carries_the_newest_slot_that_has_come(scene: C
     assert slots(scene) == [first + 10_000]
 
 
-async def test_expiry_counts_from_the_slot(scene: ConsumerScene) -> None:
+async def test_expiry_counts_from_the_scheduled_time(scene: ConsumerScene) -> None:
     first = scene.raw.now_ms() - 5
     async with aconnect(scene.server.url) as conn:
         await put(conn, scene, hourly(expires_in_ms=60_000), first)
@@ -176,7 +176,7 @@ async def test_expiry_counts_from_the_slot(scene: ConsumerScene) -> None:
     assert json.loads(scene.row(job_id.decode())["payload"])["expires_ms"] == first + 60_000
 
 
-async def test_what_cannot_be_fired_hides_nobody_and_is_reported_once(
+async def test_broken_schedules_are_logged_once_and_do_not_block_others(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture
 ) -> None:
     now = scene.raw.now_ms()
@@ -201,7 +201,7 @@ async def test_what_cannot_be_fired_hides_nobody_and_is_reported_once(
 
 
 @pytest.mark.slow
-async def test_however_many_cannot_be_fired_they_hide_nobody(scene: ConsumerScene) -> None:
+async def test_hundreds_of_broken_schedules_do_not_block_a_valid_one(scene: ConsumerScene) -> None:
     now = scene.raw.now_ms()
     async with aconnect(scene.server.url) as conn:
         for n in range(250):
@@ -214,7 +214,7 @@ async def test_however_many_cannot_be_fired_they_hide_nobody(scene: ConsumerScen
 
 
 @pytest.mark.parametrize("line", ["99 * * * *", "0 0 30 2 *", "", "@daily", "every noon", "*" * 5_000])
-async def test_a_line_that_never_comes_leaves_the_timetable(scene: ConsumerScene, line: str) -> None:
+async def test_invalid_or_impossible_cron_line_disables_the_schedule(scene: ConsumerScene, line: str) -> None:
     async with aconnect(scene.server.url) as conn:
         await put(conn, scene, ScheduleDefinition(TEMPLATE, line="0 * * * *", tz="UTC"), scene.raw.now_ms() - 5)
         scene.raw.execute("HSET", scene.key("cron:n"), "line", line)
@@ -224,7 +224,7 @@ async def test_a_line_that_never_comes_leaves_the_timetable(scene: ConsumerScene
     assert scene.size("pending") == (0 if parked else 1)
 
 
-async def test_a_pump_fires_them_at_its_beat(scene: ConsumerScene) -> None:
+async def test_pump_fires_a_due_schedule_once(scene: ConsumerScene) -> None:
     now = scene.raw.now_ms()
     async with aconnect(scene.server.url) as conn:
         await put(conn, scene, hourly(), now - 5)
@@ -235,7 +235,7 @@ async def test_a_pump_fires_them_at_its_beat(scene: ConsumerScene) -> None:
     assert slots(scene) == [now - 5]
 
 
-async def test_a_parked_consumer_fires_at_the_instant_itself(scene: ConsumerScene) -> None:
+async def test_idle_consumer_fires_a_schedule_on_time_without_a_beat(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=HOUR) as consumer:
         await consumer.parked.next()
         slot = scene.raw.now_ms() + 500
@@ -248,7 +248,7 @@ async def test_a_parked_consumer_fires_at_the_instant_itself(scene: ConsumerScen
 
 
 @pytest.mark.usefixtures("no_timed_commands")
-async def test_a_paused_or_unreadable_schedule_costs_an_idle_consumer_nothing(scene: ConsumerScene) -> None:
+async def test_paused_schedule_adds_no_calls_to_an_idle_consumer(scene: ConsumerScene) -> None:
     async with aconnect(scene.server.url) as conn:
         await put(conn, scene, hourly(), scene.raw.now_ms() - 5)
         await conn.run(cron.pause(scene.queue, "n"))
@@ -263,7 +263,7 @@ async def test_a_paused_or_unreadable_schedule_costs_an_idle_consumer_nothing(sc
     assert scene.size("pending") == 0
 
 
-async def test_a_long_catch_up_goes_in_steps(scene: ConsumerScene) -> None:
+async def test_long_catch_up_fires_in_batches(scene: ConsumerScene) -> None:
     first = scene.raw.now_ms() // HOUR * HOUR - 200 * HOUR
     async with aconnect(scene.server.url) as conn:
         await put(conn, scene, hourly(catch_up="all", catch_up_limit=130), first)
@@ -273,13 +273,13 @@ async def test_a_long_catch_up_goes_in_steps(scene: ConsumerScene) -> None:
     assert slots(scene) == [first + n * HOUR for n in range(20, 150)]
 
 
-async def test_a_consumer_runs_one_after_the_end_of_the_other(scene: ConsumerScene) -> None:
+async def test_after_end_schedule_fires_the_next_run_without_polling(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=60_000), aconnect(scene.server.url) as conn:
         await put(conn, scene, hourly(every_ms=5, after_end=True, max_runs=20), scene.raw.now_ms())
         await until(lambda: scene.completed() == 20, "all runs")  # polling for their ends would take 100 s
 
 
-async def test_a_consumer_brings_a_plain_period_back_from_a_leap(scene: ConsumerScene) -> None:
+async def test_repeat_schedule_recovers_after_a_forward_clock_jump_is_corrected(scene: ConsumerScene) -> None:
     first = scene.raw.now_ms() - 5
     leapt = first + 9 * HOUR
     scene.recur("n", HOUR, leapt + HOUR, template=TEMPLATE.decode())
@@ -290,7 +290,7 @@ async def test_a_consumer_brings_a_plain_period_back_from_a_leap(scene: Consumer
     assert scene.raw.execute("HGET", scene.key("repeat:n"), "ran_ahead") == f"{leapt} {leapt}".encode()
 
 
-async def test_a_plain_period_notes_its_gap_and_skips_what_ran_ahead(scene: ConsumerScene) -> None:
+async def test_repeat_schedule_records_its_gap_and_skips_times_that_already_ran(scene: ConsumerScene) -> None:
     now = scene.raw.now_ms()
     for name in "ab":
         scene.recur(name, HOUR, now - 3 * HOUR, template=TEMPLATE.decode())
@@ -301,7 +301,7 @@ async def test_a_plain_period_notes_its_gap_and_skips_what_ran_ahead(scene: Cons
     assert scene.raw.execute("HGET", scene.key("repeat:a"), "gap") == f"{now - 3 * HOUR} {now}".encode()
 
 
-async def test_a_long_catch_up_counts_all_that_overlap_skips(scene: ConsumerScene) -> None:
+async def test_long_catch_up_counts_every_run_skipped_for_overlap(scene: ConsumerScene) -> None:
     now = scene.raw.now_ms()
     async with aconnect(scene.server.url) as conn:
         await put(conn, scene, hourly(catch_up="all", catch_up_limit=1_000, overlap="skip"), now - 999 * HOUR)

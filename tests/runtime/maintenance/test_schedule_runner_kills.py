@@ -43,7 +43,7 @@ def start(scene: ConsumerScene) -> subprocess.Popen[bytes]:
 
 @pytest.mark.chaos
 @pytest.mark.deadline(120)
-def test_pumps_that_are_killed_at_any_instant_fire_each_slot_once(scene: ConsumerScene) -> None:
+def test_each_run_fires_exactly_once_when_pumps_are_killed_at_random(scene: ConsumerScene) -> None:
     random = Random(3)
     template = b'{"v":1,"job":"j","args":[],"kwargs":{}}'
     definition = ScheduleDefinition(template, every_ms=EVERY_MS, catch_up="all", catch_up_limit=1_000, max_runs=SLOTS)

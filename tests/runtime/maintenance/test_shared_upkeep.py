@@ -45,7 +45,7 @@ def announcers(scene: ConsumerScene) -> list[bytes]:
     return [scene.raw.execute("GET", key) for key in scene.raw.execute("KEYS", scene.key("upkeep:*"))]
 
 
-async def test_one_beats_for_all_and_the_last_one_left_finds_what_no_wake_announced(scene: ConsumerScene) -> None:
+async def test_idle_workers_share_upkeep_and_the_last_remaining_worker_takes_over(scene: ConsumerScene) -> None:
     async with fleet(scene, beat_ms=BEAT) as consumers:
         await until_one_beats_for_all(scene)
         await asyncio.gather(*(each.beats.next() for each in consumers))
@@ -58,7 +58,7 @@ async def test_one_beats_for_all_and_the_last_one_left_finds_what_no_wake_announ
         await until(lambda: {job.id for job in scene.seen} == ids)
 
 
-async def test_a_worker_beats_once_the_announcer_is_silent(scene: ConsumerScene) -> None:
+async def test_worker_resumes_its_own_upkeep_when_announcements_stop(scene: ConsumerScene) -> None:
     async with fleet(scene, 1, beat_ms=BEAT) as (consumer,):
         scene.raw.execute("PUBLISH", consumer._upkeep.channel, "another")
         await until(lambda: consumer._upkeep.until)
@@ -66,7 +66,7 @@ async def test_a_worker_beats_once_the_announcer_is_silent(scene: ConsumerScene)
         await until(lambda: scene.seen)
 
 
-async def test_a_heartbeat_that_would_fall_into_a_skipped_beat_is_sent_before_it(scene: ConsumerScene) -> None:
+async def test_heartbeat_is_still_sent_when_a_beat_is_skipped(scene: ConsumerScene) -> None:
     async with fleet(scene, 1, beat_ms=10 * MINUTE) as (consumer,):
         scene.raw.execute("PUBLISH", consumer._upkeep.channel, "another")
         await until(lambda: consumer._upkeep.until)
@@ -78,7 +78,7 @@ async def test_a_heartbeat_that_would_fall_into_a_skipped_beat_is_sent_before_it
         assert scene.transitions() == before + 1
 
 
-async def test_nobody_waits_longer_than_a_beat_and_the_announcer_comes_first(scene: ConsumerScene) -> None:
+async def test_workers_defer_upkeep_at_most_one_beat_and_the_announcer_goes_first(scene: ConsumerScene) -> None:
     loop = asyncio.get_running_loop()
     first, *others = (SharedUpkeep(scene.queue, (), f"worker {n}", MINUTE) for n in range(50))
     first.is_subscribed = True
@@ -89,7 +89,7 @@ async def test_nobody_waits_longer_than_a_beat_and_the_announcer_comes_first(sce
     assert all(first.until + 5 < each.until <= loop.time() + 60 for each in others)
 
 
-async def test_a_few_workers_announce_nothing(scene: ConsumerScene) -> None:
+async def test_small_fleet_does_not_announce_upkeep(scene: ConsumerScene) -> None:
     async with fleet(scene, FEW, beat_ms=MINUTE) as consumers:
         for consumer in consumers * 2:
             await consumer.beat()
@@ -108,7 +108,7 @@ async def test_workers_that_beat_together_publish_one_announcement(scene: Consum
     assert scene.calls()["publish"] == before + 1
 
 
-async def test_a_beat_that_leaves_something_due_is_not_announced(scene: ConsumerScene) -> None:
+async def test_beat_that_leaves_overdue_work_is_not_announced(scene: ConsumerScene) -> None:
     scene.raw.execute("HSET", scene.key("meta"), "paused", "1")
     scene.recur("held up", MINUTE, 1)
     async with fleet(scene, beat_ms=MINUTE) as consumers:
@@ -117,7 +117,7 @@ async def test_a_beat_that_leaves_something_due_is_not_announced(scene: Consumer
         assert announcers(scene) == []
 
 
-async def test_workers_that_fire_no_schedules_do_not_beat_for_one_that_does(scene: ConsumerScene) -> None:
+async def test_workers_with_and_without_pump_do_not_share_upkeep(scene: ConsumerScene) -> None:
     announced: set[bytes] = set()
 
     def both_kinds_have_announced() -> bool:
@@ -132,9 +132,7 @@ async def test_workers_that_fire_no_schedules_do_not_beat_for_one_that_does(scen
 
 
 @pytest.mark.slow
-async def test_workers_on_the_same_queues_share_their_check(
-    scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_workers_on_the_same_queues_share_upkeep(scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bundle, "BEAT_MS", BEAT)
     ran = asyncio.Event()
     async with EchoMQ(scene.server.url, queues=[scene.queue, "other"], default_queue=scene.queue) as mq:

@@ -48,7 +48,7 @@ def pushes(scene: ConsumerScene) -> int:
     return int(found[1]) if (found := re.search(r"cmdstat_lpush:calls=(\d+)", stats)) else 0
 
 
-async def test_everything_runs_once_over_one_blocked_connection(scene: ConsumerScene) -> None:
+async def test_pool_runs_every_job_once_with_one_blocking_connection(scene: ConsumerScene) -> None:
     async with pool(scene, 5) as consumers:
         await all_idle(consumers)
         await until(lambda: blocked(scene) == 1)
@@ -59,7 +59,7 @@ async def test_everything_runs_once_over_one_blocked_connection(scene: ConsumerS
         await until(lambda: blocked(scene) == 1)
 
 
-async def test_the_longest_idle_goes_first(scene: ConsumerScene) -> None:
+async def test_longest_idle_consumer_is_woken_first(scene: ConsumerScene) -> None:
     async with pool(scene, 3) as consumers:
         await all_idle(consumers)
         for number in range(1, 7):
@@ -70,7 +70,7 @@ async def test_the_longest_idle_goes_first(scene: ConsumerScene) -> None:
         assert [each.tally.completed for each in consumers] == [2, 2, 2]
 
 
-async def test_a_wake_costs_each_idle_consumer_one_claim_at_most(scene: ConsumerScene) -> None:
+async def test_spurious_wake_reaches_only_one_idle_consumer(scene: ConsumerScene) -> None:
     async with pool(scene, 6) as consumers:
         await all_idle(consumers)
         parked = [each.parked.count for each in consumers]
@@ -86,7 +86,7 @@ async def test_a_wake_costs_each_idle_consumer_one_claim_at_most(scene: Consumer
         assert pushes(scene) == tokens + 1, "a token is not handed on: it would wake another one"
 
 
-async def test_as_many_start_as_there_are_jobs(scene: ConsumerScene) -> None:
+async def test_pool_wakes_as_many_consumers_as_there_are_jobs(scene: ConsumerScene) -> None:
     go = asyncio.Event()
 
     async def handler(job: Claimed) -> None:
@@ -110,7 +110,7 @@ async def test_no_wake_is_lost_while_a_consumer_registers(scene: ConsumerScene) 
             assert len(scene.seen) == number
 
 
-async def test_a_waiting_wake_whose_claim_cannot_be_sent_is_not_slept_through(scene: ConsumerScene) -> None:
+async def test_wake_is_not_lost_when_its_claim_raises_overloaded_error(scene: ConsumerScene) -> None:
     """After a wake that found a job, the pool has the next one waiting, and reports it while the consumer parks."""
 
     def overload(step: Step) -> None:
@@ -130,7 +130,7 @@ async def test_a_waiting_wake_whose_claim_cannot_be_sent_is_not_slept_through(sc
         assert consumer.degraded.count, "the claim was refused, and made again"
 
 
-async def test_a_consumer_that_ends_is_forgotten_and_its_wake_goes_on(scene: ConsumerScene) -> None:
+async def test_stopped_consumer_leaves_the_pool_and_passes_on_its_wake(scene: ConsumerScene) -> None:
     async with (
         Metronome(scene.dial, scene.queue, beat_ms=MINUTE) as metronome,
         scene.consuming(metronome=metronome) as other,
@@ -146,7 +146,7 @@ async def test_a_consumer_that_ends_is_forgotten_and_its_wake_goes_on(scene: Con
         assert len(metronome._members) == 1
 
 
-async def test_the_metronome_keeps_the_time_and_recovers(scene: ConsumerScene) -> None:
+async def test_metronome_promotes_due_jobs_and_recovers_stalled_jobs(scene: ConsumerScene) -> None:
     async with pool(scene, 3) as consumers:
         await all_idle(consumers)
         soon = scene.schedule(scene.raw.now_ms() + 100)
@@ -160,7 +160,7 @@ async def test_the_metronome_keeps_the_time_and_recovers(scene: ConsumerScene) -
         await until(lambda: sum(each.tally.completed for each in consumers) == 1)
 
 
-async def test_a_run_at_whose_wake_a_claim_has_taken_away_is_kept(scene: ConsumerScene) -> None:
+async def test_scheduled_job_runs_when_only_a_consumer_claim_reveals_its_due_time(scene: ConsumerScene) -> None:
     async with pool(scene, 1) as (first,):
         await all_idle([first])
         scene.schedule(scene.raw.now_ms() + 200, token=False)
@@ -170,7 +170,7 @@ async def test_a_run_at_whose_wake_a_claim_has_taken_away_is_kept(scene: Consume
             await until(lambda: first.tally.completed + second.tally.completed == 1)
 
 
-async def test_a_pool_goes_on_when_a_rate_window_ends(scene: ConsumerScene) -> None:
+async def test_pool_resumes_when_a_rate_limit_window_ends(scene: ConsumerScene) -> None:
     async with aconnect(scene.server.url) as conn:
         await conn.run(admin.set_rate(scene.queue, 2, period_ms=50))
     async with pool(scene, 2) as consumers:
@@ -180,7 +180,7 @@ async def test_a_pool_goes_on_when_a_rate_window_ends(scene: ConsumerScene) -> N
 
 
 @pytest.mark.usefixtures("no_timed_commands")
-async def test_an_idle_pool_costs_no_more_for_each_consumer(scene: ConsumerScene) -> None:
+async def test_idle_beat_cost_does_not_grow_with_pool_size(scene: ConsumerScene) -> None:
     async def cost(size: int) -> int:
         async with pool(scene, size, beat_ms=MINUTE) as consumers:
             await all_idle(consumers)
@@ -194,7 +194,7 @@ async def test_an_idle_pool_costs_no_more_for_each_consumer(scene: ConsumerScene
     assert await cost(1) == await cost(10)
 
 
-async def test_a_cancel_reaches_a_job_of_the_pool(scene: ConsumerScene) -> None:
+async def test_cancel_request_reaches_a_job_running_in_a_pool(scene: ConsumerScene) -> None:
     async def handler(job: Claimed) -> None:
         scene.seen.append(job)
         await until(current_token().check)
@@ -207,7 +207,7 @@ async def test_a_cancel_reaches_a_job_of_the_pool(scene: ConsumerScene) -> None:
         await until(lambda: sum(each.tally.buried for each in consumers) == 1)
 
 
-def test_a_metronome_beats_for_one_queue(scene: ConsumerScene) -> None:
+def test_consumer_rejects_a_metronome_of_another_queue(scene: ConsumerScene) -> None:
     async def main() -> None:
         metronome = Metronome(scene.dial, "other")
         with pytest.raises(InvalidInputError, match="metronome"):
@@ -222,7 +222,7 @@ def messages(scene: ConsumerScene) -> list[int]:
     return [json.loads(info)["concurrency"] for info in infos]
 
 
-async def test_the_pool_says_how_many_jobs_it_runs_at_once(scene: ConsumerScene) -> None:
+async def test_pool_heartbeat_reports_total_concurrency(scene: ConsumerScene) -> None:
     who = identity((scene.queue,))
     async with Metronome(scene.dial, scene.queue, beat_ms=MINUTE, who=who) as metronome, AsyncExitStack() as stack:
         for size in (3, 4):
@@ -235,7 +235,7 @@ async def test_the_pool_says_how_many_jobs_it_runs_at_once(scene: ConsumerScene)
     assert messages(scene) == []
 
 
-async def test_a_pool_reports_its_lapses_and_its_occurrences(scene: ConsumerScene) -> None:
+async def test_metronome_reports_stalled_jobs_and_schedule_runs(scene: ConsumerScene) -> None:
     steps: list[Step] = []
     watch = Telemetry(steps.append)
     metronome = Metronome(scene.dial, scene.queue, beat_ms=MINUTE, max_stalled=1, watch=watch, events=True)
@@ -261,7 +261,7 @@ async def test_a_pool_reports_its_lapses_and_its_occurrences(scene: ConsumerScen
     ]
 
 
-async def test_a_paused_queues_overdue_schedule_is_left_to_the_beats(scene: ConsumerScene) -> None:
+async def test_overdue_schedule_in_a_paused_queue_suspends_the_timer(scene: ConsumerScene) -> None:
     scene.recur("n", MINUTE, 1)
     scene.raw.execute("HSET", scene.key("meta"), "paused", 1)
     async with Metronome(scene.dial, scene.queue, beat_ms=MINUTE) as metronome:

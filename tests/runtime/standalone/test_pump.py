@@ -18,7 +18,7 @@ from support.consumer_scene import ConsumerScene
 MINUTE = 60_000
 
 
-async def test_a_beat_promotes_everything_that_is_due(scene: ConsumerScene) -> None:
+async def test_beat_promotes_all_due_jobs(scene: ConsumerScene) -> None:
     now = scene.raw.now_ms()
     due = sorted(scene.schedule(now - n, token=False) for n in range(1, 26))
     later = scene.schedule(now + MINUTE, token=False)
@@ -29,7 +29,7 @@ async def test_a_beat_promotes_everything_that_is_due(scene: ConsumerScene) -> N
     assert scene.raw.execute("ZRANGE", scene.key("schedule"), 0, -1) == [later.encode()]
 
 
-async def test_a_beat_goes_on_when_rests_and_jobs_together_are_more_than_a_batch(scene: ConsumerScene) -> None:
+async def test_beat_continues_when_due_lanes_and_jobs_exceed_one_batch(scene: ConsumerScene) -> None:
     for n in range(5):
         scene.schedule(n, token=False)
     async with aconnect(scene.server.url) as conn:
@@ -40,7 +40,7 @@ async def test_a_beat_goes_on_when_rests_and_jobs_together_are_more_than_a_batch
     assert (scene.size("pending"), scene.size("resting")) == (5, 0)
 
 
-async def test_a_late_tick_fires_once_and_keeps_the_grid(scene: ConsumerScene) -> None:
+async def test_late_schedule_fires_once_and_stays_aligned_to_its_interval(scene: ConsumerScene) -> None:
     now = scene.raw.now_ms()
     first = now - 21 * MINUTE
     scene.recur("late", 2 * MINUTE, first)
@@ -55,7 +55,7 @@ async def test_a_late_tick_fires_once_and_keeps_the_grid(scene: ConsumerScene) -
     assert (score - first) % (2 * MINUTE) == 0
 
 
-async def test_an_id_that_is_taken_is_minted_again(scene: ConsumerScene) -> None:
+async def test_fire_mints_a_new_id_after_a_collision(scene: ConsumerScene) -> None:
     (taken,) = scene.enqueue()
     fresh = mint()
     ids = iter([taken, fresh])
@@ -65,7 +65,7 @@ async def test_an_id_that_is_taken_is_minted_again(scene: ConsumerScene) -> None
     assert scene.row(fresh)["payload"] == "r"
 
 
-async def test_a_host_whose_clock_is_fast_fires_nothing_early(scene: ConsumerScene) -> None:
+async def test_fast_host_clock_does_not_fire_a_schedule_early(scene: ConsumerScene) -> None:
     scene.recur("r", 1_000, scene.raw.now_ms() + MINUTE)
     async with aconnect(scene.server.url) as conn:
         assert await ScheduleRunner(scene.queue).fire(conn, scene.raw.now_ms() + 60 * MINUTE) == 0
@@ -92,7 +92,7 @@ asyncio.run(main())
 
 @pytest.mark.slow
 @pytest.mark.parametrize("wrong_ms", [-60 * MINUTE, 60 * MINUTE])
-def test_a_host_whose_clock_is_wrong_fires_what_is_due_and_no_more(scene: ConsumerScene, wrong_ms: int) -> None:
+def test_pump_with_a_wrong_clock_fires_only_due_schedules(scene: ConsumerScene, wrong_ms: int) -> None:
     now = scene.raw.now_ms()
     scene.recur("due", 60 * MINUTE, now - 10)
     scene.recur("later", 60 * MINUTE, now + 30 * MINUTE)
@@ -103,7 +103,7 @@ def test_a_host_whose_clock_is_wrong_fires_what_is_due_and_no_more(scene: Consum
     assert int(scene.raw.execute("ZSCORE", scene.key("repeat"), "later")) == now + 30 * MINUTE
 
 
-async def test_the_sweep_alone_buries_at_the_first_lapse(scene: ConsumerScene) -> None:
+async def test_standalone_sweep_marks_jobs_dead_at_their_first_stall(scene: ConsumerScene) -> None:
     ids = scene.enqueue(count=3)
     for job_id in ids:
         scene.raw.execute("ZREM", scene.key("pending"), job_id)
@@ -116,7 +116,7 @@ async def test_the_sweep_alone_buries_at_the_first_lapse(scene: ConsumerScene) -
     assert scene.size("active") == 0
 
 
-def test_loops_refuse_nonsense() -> None:
+def test_pump_and_stalled_sweep_reject_invalid_arguments() -> None:
     dial = ConnectionFactory("unix:///nowhere")
     for build in (
         lambda: Pump(dial, "q", batch=0),

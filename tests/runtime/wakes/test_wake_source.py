@@ -63,20 +63,20 @@ class Hold:
         await self.go.wait()
 
 
-async def test_each_job_wakes_it(scene: ConsumerScene, consuming: Consuming) -> None:
+async def test_each_enqueued_job_wakes_the_consumer(scene: ConsumerScene, consuming: Consuming) -> None:
     async with consuming() as consumer:
         for number in range(1, 6):
             scene.enqueue()
             await until(lambda number=number: consumer.tally.completed == number and consumer.idle)
 
 
-async def test_a_job_for_later_wakes_it_and_runs_when_it_is_due(scene: ConsumerScene, consuming: Consuming) -> None:
+async def test_scheduled_job_wakes_the_consumer_and_runs_when_due(scene: ConsumerScene, consuming: Consuming) -> None:
     async with consuming():
         scene.schedule(scene.raw.now_ms() + 30)
         await until(lambda: scene.seen)
 
 
-async def test_a_wake_that_finds_no_slot_goes_to_another_worker(scene: ConsumerScene, consuming: Consuming) -> None:
+async def test_full_consumer_passes_a_wake_to_another_worker(scene: ConsumerScene, consuming: Consuming) -> None:
     hold = Hold()
     async with consuming(hold) as full, consuming():  # the server wakes the one that has waited longest
         scene.enqueue(token=False)
@@ -99,7 +99,7 @@ async def test_a_wake_is_kept_until_another_queue_frees_a_slot(scene: ConsumerSc
             await until(lambda: scene.seen)
 
 
-async def test_one_that_stops_wakes_another_worker_in_its_place(scene: ConsumerScene, consuming: Consuming) -> None:
+async def test_stopping_consumer_wakes_another_worker(scene: ConsumerScene, consuming: Consuming) -> None:
     async with AsyncExitStack() as first:
         await first.enter_async_context(consuming())
         async with consuming() as second:
@@ -108,7 +108,9 @@ async def test_one_that_stops_wakes_another_worker_in_its_place(scene: ConsumerS
             await until(lambda: second.tally.completed == 1)
 
 
-async def test_it_listens_again_after_its_connection_was_cut(scene: ConsumerScene, consuming: Consuming) -> None:
+async def test_consumer_listens_again_after_its_connection_is_killed(
+    scene: ConsumerScene, consuming: Consuming
+) -> None:
     async with consuming():
         assert scene.kill_clients(":park") == 1
         scene.enqueue()
