@@ -71,19 +71,19 @@ def test_every_scenario_passes_on_wire_6(start_server: Callable[..., Server], wi
     assert all(f"cmdstat_{script.native.lower()}:" in stats for script in twins())
 
 
-def test_the_named_scenarios_are_there() -> None:
+def test_all_required_scenario_names_exist_and_are_unique() -> None:
     names = [each.name for each in every()]
     assert set(_NAMED.split()) - set(names) == set()
     assert len(names) == len(set(names))
 
 
-def test_a_contract_is_a_sentence_of_one_line() -> None:
+def test_each_scenario_contract_is_a_one_line_sentence() -> None:
     contracts = {each.name: each.contract for each in every()}
     assert {n: c for n, c in contracts.items() if not c.endswith(".") or "\n" in c or len(c) > 120} == {}
 
 
 @pytest.mark.slow
-def test_nothing_is_left_and_nothing_else_is_touched(server: Server) -> None:
+def test_run_deletes_its_keys_and_leaves_other_keys_untouched(server: Server) -> None:
     with server.client() as client:
         theirs = {"emq:{other}:meta": "hash", "mine": "string"}
         client.execute("HSET", "emq:{other}:meta", "concurrency", "3")
@@ -118,7 +118,7 @@ def test_two_runs_at_once_do_not_interfere(server: Server) -> None:
 
 
 @pytest.mark.slow
-def test_three_runs_in_a_row(target: ServerUnderTest) -> None:
+def test_scenarios_pass_three_times_in_a_row(target: ServerUnderTest) -> None:
     for _ in range(3):
         assert failed(list(run(target, choose(["claim", "stale", "fire_once", "resubscribe", "backoff"])))) == {}
 
@@ -135,7 +135,7 @@ def left(client: RawClient) -> set[str]:
         (KeyError("state"), "the reply cannot be read: KeyError: 'state'"),
     ],
 )
-def test_whatever_a_scenario_raises_is_its_end_and_its_keys_go(
+def test_scenario_that_raises_fails_and_its_keys_are_deleted(
     server: Server, target: ServerUnderTest, error: Exception, seen: str
 ) -> None:
     def break_down(scene: ScenarioQueue) -> None:
@@ -150,7 +150,7 @@ def test_whatever_a_scenario_raises_is_its_end_and_its_keys_go(
         assert left(client) == set()
 
 
-def test_an_interrupted_run_leaves_nothing(server: Server, target: ServerUnderTest) -> None:
+def test_interrupted_run_leaves_no_keys(server: Server, target: ServerUnderTest) -> None:
     def interrupted(scene: ScenarioQueue) -> None:
         scene.jobs(3)
         raise KeyboardInterrupt
@@ -161,7 +161,7 @@ def test_an_interrupted_run_leaves_nothing(server: Server, target: ServerUnderTe
         assert left(client) == set()
 
 
-def test_a_run_that_nobody_reads_to_its_end_leaves_nothing(server: Server, target: ServerUnderTest) -> None:
+def test_closing_the_run_generator_early_leaves_no_keys(server: Server, target: ServerUnderTest) -> None:
     def stray(scene: ScenarioQueue) -> None:
         scene.raw("SET", scene.keys.base + "nobody:knows", "1")
 
@@ -172,7 +172,7 @@ def test_a_run_that_nobody_reads_to_its_end_leaves_nothing(server: Server, targe
         assert left(client) == set()
 
 
-def test_a_server_that_dies_ends_the_run_with_one_error(start_server: Callable[..., Server]) -> None:
+def test_run_raises_wire_error_when_the_server_dies(start_server: Callable[..., Server]) -> None:
     server = start_server()
     with ServerUnderTest(server.url, patience=0) as target:
 
@@ -184,7 +184,9 @@ def test_a_server_that_dies_ends_the_run_with_one_error(start_server: Callable[.
             list(run(target, [act(die), *every()]))
 
 
-def test_a_plan_that_never_ends_is_a_failure(target: ServerUnderTest, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scenario_with_an_endless_plan_fails_on_timeout(
+    target: ServerUnderTest, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def endless(scene: ScenarioQueue) -> Plan[None]:
         while True:
             yield jobs.pending_size(scene.queue)
@@ -194,7 +196,7 @@ def test_a_plan_that_never_ends_is_a_failure(target: ServerUnderTest, monkeypatc
     assert (result.status, result.seen) == (ScenarioStatus.FAIL, "pending_size was not done after 0.1 s of calls")
 
 
-def test_an_invariant_that_a_scenario_leaves_broken_is_its_failure(target: ServerUnderTest) -> None:
+def test_scenario_that_breaks_a_queue_invariant_fails(target: ServerUnderTest) -> None:
     def breaking(change: Callable[[ScenarioQueue], Any]) -> ScenarioResult:
         (result,) = run(target, [act(lambda scene: change(scene))])
         return result
@@ -244,7 +246,9 @@ def test_an_invariant_that_a_scenario_leaves_broken_is_its_failure(target: Serve
         assert words in result.seen, change.__name__
 
 
-def test_a_refusal_that_wrote_is_a_failure(target: ServerUnderTest, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expect_refused_fails_if_the_refused_call_wrote_a_key(
+    target: ServerUnderTest, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def refused_and_wrote(scene: ScenarioQueue) -> None:
         job = scene.active_job()
         outcome = scene.outcome
@@ -260,7 +264,7 @@ def test_a_refusal_that_wrote_is_a_failure(target: ServerUnderTest, monkeypatch:
     assert "it wrote job:JOB" in result.seen
 
 
-def test_what_a_server_lacks_is_skipped_with_the_reason(
+def test_scenario_needing_a_missing_server_command_is_skipped_with_a_reason(
     target: ServerUnderTest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(ServerUnderTest, "has_command", lambda *_: False)
@@ -273,14 +277,14 @@ def test_what_a_server_lacks_is_skipped_with_the_reason(
     ]
 
 
-def test_an_unknown_name_gets_suggestions() -> None:
+def test_unknown_scenario_name_error_suggests_similar_names() -> None:
     with pytest.raises(InvalidInputError, match=r"no scenario is named 'flow_fan_in'; the nearest: flow_fanin"):
         choose(["claim", "flow_fan_in"])
     with pytest.raises(InvalidInputError, match=r"no scenario is named 'xyzzy'; there are \d+, such as claim"):
         choose(["xyzzy"])
 
 
-def test_a_name_can_be_taken_once() -> None:
+def test_duplicate_scenario_name_is_rejected() -> None:
     every()
     with pytest.raises(InvalidInputError, match="two scenarios named 'claim'"):
         scenario("claim", "Again.")(lambda _desk: None)

@@ -140,14 +140,16 @@ def failing(server: Server, wanted: set[str], **options: Any) -> set[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("broken", BREAKS, ids=lambda broken: broken.rule.replace(" ", "-"))
-def test_a_broken_rule_fails_its_scenarios(server: Server, monkeypatch: pytest.MonkeyPatch, broken: Break) -> None:
+def test_injected_script_bug_fails_exactly_the_expected_scenarios(
+    server: Server, monkeypatch: pytest.MonkeyPatch, broken: Break
+) -> None:
     damage(monkeypatch, broken)
     assert failing(server, broken.fails) == broken.fails
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("broken", CLIENTS, ids=lambda broken: broken.rule.replace(" ", "-"))
-def test_a_broken_client_fails_its_scenarios(
+def test_injected_client_bug_fails_exactly_the_expected_scenarios(
     server: Server, monkeypatch: pytest.MonkeyPatch, broken: ClientBug
 ) -> None:
     every()
@@ -155,14 +157,14 @@ def test_a_broken_client_fails_its_scenarios(
     assert failing(server, broken.fails) == broken.fails
 
 
-def test_a_broken_count_of_attempts_is_seen_nearly_everywhere(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wrong_attempt_count_in_claim_fails_several_scenarios(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     words = r"local attempts = row\[2\] == '0' and 1"
     damage(monkeypatch, Break("", ("claim",), words, "local attempts = row[2] == '0' and 2", set()))
     wanted = {"claim", "backoff", "retry", "token_never_falls"}
     assert wanted <= failing(server, wanted)
 
 
-def test_a_script_that_differs_from_its_command_is_caught(
+def test_script_that_differs_from_its_native_command_fails_wires_agree(
     start_server: Callable[..., Server], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     server = start_server(module=True)

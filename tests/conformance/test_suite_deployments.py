@@ -29,17 +29,17 @@ def passes(servers: Deployment) -> None:
 
 
 @pytest.mark.slow
-def test_on_a_cluster(cluster: ClusterServers) -> None:
+def test_suite_passes_on_a_cluster(cluster: ClusterServers) -> None:
     passes(cluster)
 
 
 @pytest.mark.slow
-def test_behind_sentinels(sentinels: SentinelServers) -> None:
+def test_suite_passes_behind_sentinels(sentinels: SentinelServers) -> None:
     passes(sentinels)
 
 
 @pytest.mark.slow
-def test_a_scenario_looks_at_whichever_primary_has_its_queue(cluster: ClusterServers) -> None:
+def test_scenarios_pass_whichever_cluster_primary_owns_their_queue(cluster: ClusterServers) -> None:
     with ServerUnderTest(cluster.url) as target:
         prefixes = [f"{target.prefix}-{number}" for number in range(100)]
         for scenario in choose(["wire_spoken", "one_round_trip", "resubscribe", "stale"]):
@@ -48,7 +48,7 @@ def test_a_scenario_looks_at_whichever_primary_has_its_queue(cluster: ClusterSer
                 assert [(each.status, each.seen) for each in run(target, [scenario])] == [(ScenarioStatus.OK, "")]
 
 
-def test_what_needs_a_withheld_command_is_skipped(start_server: Callable[..., Server]) -> None:
+def test_scenarios_needing_a_disabled_command_are_skipped(start_server: Callable[..., Server]) -> None:
     server = start_server(options=RENAMED, module=False)
     with ServerUnderTest(server.url) as target:
         assert target.server().startswith(("valkey ", "redis "))

@@ -48,7 +48,7 @@ def left(client: RawClient) -> set[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("wire", ["4", "6"])
-def test_a_server_of_a_cluster_keeps_the_contract_and_nothing_is_left(start_server: StartServer, wire: str) -> None:
+def test_suite_passes_on_a_cluster_node_and_leaves_no_keys(start_server: StartServer, wire: str) -> None:
     server = clustered(start_server, module=True)
     done = patient_cli("conformance", f"valkey://127.0.0.1:{server.port}?connect_timeout=30", "--wire", wire)
     assert (done.returncode, failures(done)) == (0, []), done.stderr
@@ -66,7 +66,7 @@ def limited(server: Server, *words: str) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("wire", ["4", "auto"])
-def test_the_rights_that_a_connect_advises_are_enough_for_a_run(start_server: StartServer, wire: str) -> None:
+def test_suite_passes_with_the_advised_acl_permissions(start_server: StartServer, wire: str) -> None:
     server = start_server(module=True)
     advised = acl_advice(parse_url("valkey://mail@h")).removeprefix(": ").split()
     done = patient_cli("conformance", limited(server, *advised[3:]), "--wire", wire)
@@ -88,7 +88,7 @@ def test_the_rights_that_a_connect_advises_are_enough_for_a_run(start_server: St
         (("~*", "&*", "+@all", "-unlink"), "'unlink'"),
     ],
 )
-def test_a_user_who_lacks_what_a_run_does_is_told_the_right_before_it(
+def test_missing_acl_permission_is_reported_before_any_scenario_runs(
     start_server: StartServer, rights: tuple[str, ...], named: str
 ) -> None:
     server = start_server()
@@ -104,7 +104,7 @@ def test_a_user_who_lacks_what_a_run_does_is_told_the_right_before_it(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("as_json", [False, True])
-def test_a_full_server_is_not_tried(start_server: StartServer, as_json: bool) -> None:
+def test_full_server_exits_1_without_running_scenarios(start_server: StartServer, as_json: bool) -> None:
     server = start_server()
     with server.client() as client:
         client.execute("SET", "{emq}:version", "echomq:4.0.0")
@@ -158,7 +158,7 @@ def test_partial_results_are_printed_when_the_server_dies(start_server: StartSer
 
 
 @pytest.mark.slow
-def test_a_frozen_server_ends_a_run_too(start_server: StartServer) -> None:
+def test_run_exits_1_when_the_server_freezes(start_server: StartServer) -> None:
     server = start_server()
     short_timeout = "from echomq.conformance import server_under_test; server_under_test.CALL_TIMEOUT_S = 2.0"
     words = unfinished_run(server.url, "--json", prelude=short_timeout)

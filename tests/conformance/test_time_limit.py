@@ -37,7 +37,7 @@ def ours(client: RawClient) -> set[str]:
 
 
 @pytest.mark.parametrize("name", ["parked_wakes", "parked_beats"])
-def test_a_consumer_whose_claims_are_refused_is_a_failure(
+def test_parked_consumer_scenario_times_out_when_claims_are_refused(
     server: Server, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     damage(monkeypatch, Break("", ("claim",), r"\A(#![^\n]*\n)", "#!lua\nerror('no')\n", set()))
@@ -59,7 +59,7 @@ def _loops_for_ever(scene: ScenarioQueue) -> None:
 
 
 @pytest.mark.parametrize("endless", [_calls_for_ever, _loops_for_ever])
-def test_a_scenario_whose_time_is_over_is_a_failure_and_ends(
+def test_scenario_over_its_time_limit_fails_and_is_stopped(
     server: Server, target: ServerUnderTest, endless: Callable[[ScenarioQueue], None]
 ) -> None:
     threads = set(threading.enumerate())
@@ -91,7 +91,7 @@ def user(server: Server, *rights: str) -> str:
     return f"unix://mail:any@{server.socket_path}"
 
 
-def test_keys_that_cannot_be_deleted_mask_no_result_and_end_no_run(start_server: StartServer) -> None:
+def test_failed_key_cleanup_is_reported_without_hiding_results_or_ending_the_run(start_server: StartServer) -> None:
     server = start_server()
     url = user(server, "~*", "&*", "+@all")
 
@@ -116,7 +116,7 @@ def test_keys_that_cannot_be_deleted_mask_no_result_and_end_no_run(start_server:
     assert "'unlink'" in results[2].seen
 
 
-def test_what_the_user_may_not_do_is_skipped_with_the_reason(start_server: StartServer) -> None:
+def test_scenario_denied_by_acl_is_skipped_with_a_reason(start_server: StartServer) -> None:
     server = start_server()
     with ServerUnderTest(user(server, "~*", "&*", "+@all", "-hgetall")) as target:
         asking = [act(lambda scene: scene.hash(scene.keys.gactive)), act(lambda scene: scene.raw("PING"))]

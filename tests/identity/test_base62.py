@@ -20,7 +20,7 @@ VECTORS = [
 
 
 @pytest.mark.parametrize(("number", "text"), VECTORS)
-def test_the_protocols_vectors(number: int, text: str) -> None:
+def test_encode_and_decode_match_the_protocol_test_vectors(number: int, text: str) -> None:
     assert base62.encode(number) == text
     assert base62.decode(text) == number
 
@@ -31,17 +31,17 @@ def test_decoding_undoes_encoding(number: int) -> None:
 
 
 @given(NUMBERS, NUMBERS)
-def test_byte_order_is_the_order_of_the_numbers(a: int, b: int) -> None:
+def test_encoded_strings_sort_in_numeric_order(a: int, b: int) -> None:
     assert (base62.encode(a).encode() < base62.encode(b).encode()) == (a < b)
 
 
 @pytest.mark.parametrize("number", [-1, 2**63, 2**64])
-def test_a_number_out_of_range_is_refused_by_value(number: int) -> None:
+def test_out_of_range_number_raises_id_error_with_the_value(number: int) -> None:
     with pytest.raises(IdError, match=str(number)):
         base62.encode(number)
 
 
 @pytest.mark.parametrize("number", [True, 1.0, "1", None])
-def test_only_an_int_is_encoded(number: object) -> None:
+def test_encode_rejects_non_integers(number: object) -> None:
     with pytest.raises(IdError, match="takes an int"):
         base62.encode(number)  # type: ignore[arg-type]

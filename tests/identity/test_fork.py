@@ -43,7 +43,7 @@ def run(program: str) -> None:
     assert done.stdout == "ok\n"
 
 
-def test_child_and_parent_mint_disjoint_rising_ids() -> None:
+def test_child_and_parent_mint_disjoint_increasing_ids() -> None:
     run("""
 frozen = Minter(node=5, clock_ms=lambda: 1_750_000_000_000)
 before = frozen.mint_many(10)
@@ -58,7 +58,7 @@ print("ok")
 """)
 
 
-def test_a_child_takes_another_node_also_when_the_node_was_injected() -> None:
+def test_forked_child_gets_a_new_node_id_even_if_it_was_set_explicitly() -> None:
     run("""
 minter.node = 700
 (node,) = in_child(lambda: [str(minter.node)])
@@ -68,7 +68,7 @@ print("ok")
 """)
 
 
-def test_a_grandchild_takes_another_node_still() -> None:
+def test_forked_grandchild_mints_ids_distinct_from_its_ancestors() -> None:
     run("""
 def child():
     mine = minter.mint_many(2_000)
@@ -81,7 +81,7 @@ print("ok")
 
 
 @pytest.mark.slow
-def test_forking_while_another_thread_mints_neither_hangs_nor_repeats() -> None:
+def test_fork_while_another_thread_mints_causes_no_hang_or_duplicate_ids() -> None:
     run("""
 stop = threading.Event()
 minted = []

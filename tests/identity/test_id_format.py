@@ -15,7 +15,7 @@ NAMESPACES = st.text(string.ascii_uppercase, min_size=3, max_size=3)
 NUMBERS = st.integers(0, 2**63 - 1)
 
 
-def test_the_protocols_vectors() -> None:
+def test_encode_and_parse_match_the_protocol_test_vectors() -> None:
     assert id_format.encode("USR", 274557032793636864) == "USR0KHTOWnGLuC"
     assert id_format.parse("USR0NgWEfAEJfs") == BrandedId("USR", 320636799581945856)
     with pytest.raises(IdError, match=r"USRzzzzzzzzzzz.*2\^63 or more"):
@@ -32,12 +32,12 @@ def test_parsing_undoes_encoding(namespace: str, number: int) -> None:
 
 
 @given(NAMESPACES, st.lists(NUMBERS, unique=True))
-def test_the_order_theorem(namespace: str, numbers: list[int]) -> None:
+def test_ids_of_one_namespace_sort_in_numeric_order(namespace: str, numbers: list[int]) -> None:
     ids = [id_format.encode(namespace, number).encode() for number in sorted(numbers)]
     assert ids == sorted(ids)
 
 
-def test_an_id_carries_the_instant_of_its_mint() -> None:
+def test_unix_ms_returns_the_creation_time_of_an_id() -> None:
     text = id_format.encode("JOB", (1_750_000_000_123 - snowflake.EPOCH_MS) << 22 | 5 << 12 | 6)
     assert id_format.unix_ms(text) == 1_750_000_000_123
     assert id_format.parse(text).unix_ms == 1_750_000_000_123
@@ -62,14 +62,14 @@ BAD = [
 
 @pytest.mark.parametrize(("value", "why"), BAD)
 @pytest.mark.parametrize("check", [id_format.check, id_format.check_job, id_format.parse, id_format.unix_ms])
-def test_what_is_no_id_is_refused_with_its_reason(check, value, why) -> None:
+def test_invalid_id_raises_id_error_with_the_reason(check, value, why) -> None:
     with pytest.raises(IdError, match=why) as caught:
         check(value)
     assert repr(value) in str(caught.value)
     assert "allowed is" in str(caught.value)
 
 
-def test_a_job_id_begins_with_job() -> None:
+def test_check_job_requires_the_job_prefix() -> None:
     assert id_format.check_job("JOBAzL8n0Y58m7") == "JOBAzL8n0Y58m7"
     with pytest.raises(IdError, match="another kind, USR"):
         id_format.check_job("USR0KHTOWnGLuC")
@@ -96,12 +96,12 @@ def test_check_job_agrees_with_parse(text: str) -> None:
 
 
 @pytest.mark.parametrize("namespace", ["", "JO", "JOBS", "job", "J B", "JO1", "ÄBC", "JOB\n", None, b"JOB"])
-def test_a_namespace_is_three_capitals(namespace) -> None:
+def test_namespace_must_be_three_uppercase_letters(namespace) -> None:
     with pytest.raises(IdError, match="exactly three letters A-Z"):
         id_format.encode(namespace, 0)
 
 
-def test_a_refusal_is_bad_input_and_a_value_error() -> None:
+def test_id_error_subclasses_invalid_input_error_and_value_error() -> None:
     assert issubclass(IdError, InvalidInputError)
     assert issubclass(IdError, ValueError)
     assert issubclass(IdError, EchoMQError)

@@ -35,7 +35,7 @@ SATURDAY = datetime(2027, 3, 27, 12, tzinfo=ZoneInfo("Europe/Berlin"))
         ("2027-10-31T02:30:00+01:00", "10-31T01:30Z"),
     ],
 )
-def test_what_is_read(text: str, meant: str) -> None:
+def test_parse_instant_accepts_clock_times_weekdays_and_dates(text: str, meant: str) -> None:
     assert parse_instant("--at", text, SATURDAY) == datetime.fromisoformat(f"2027-{meant}")
 
 
@@ -49,6 +49,6 @@ def test_what_is_read(text: str, meant: str) -> None:
         ("0001-01-01", "is not a time"),
     ],
 )
-def test_what_is_refused(text: str, says: str) -> None:
+def test_parse_instant_rejects_invalid_and_ambiguous_times(text: str, says: str) -> None:
     with pytest.raises(InvalidInputError, match=says):
         parse_instant("--at", text, SATURDAY)

@@ -27,7 +27,7 @@ def rising(ids: list[str]) -> bool:
     return all(a.encode() < b.encode() for a, b in itertools.pairwise(ids))
 
 
-def test_an_id_says_when_and_where_it_was_minted() -> None:
+def test_id_encodes_timestamp_node_and_sequence() -> None:
     minter = Minter(node=77, clock_ms=lambda: NOW_MS)
     assert parts(minter.mint()) == Snowflake(NOW_MS, 77, 0)
     assert parts(minter.mint("USR")) == Snowflake(NOW_MS, 77, 1)
@@ -42,7 +42,7 @@ def test_the_default_minter_follows_the_wall_clock() -> None:
     assert before <= unix_ms(text) <= time.time_ns() // 1_000_000 + 1
 
 
-def test_ids_rise_over_many_milliseconds() -> None:
+def test_ids_increase_across_many_milliseconds() -> None:
     assert rising([mint() for _ in range(50_000)])
 
 
@@ -58,7 +58,7 @@ def test_ids_rise_over_many_milliseconds() -> None:
         max_size=30,
     )
 )
-def test_ids_rise_whatever_happens_in_between(steps: list[tuple[str, int]]) -> None:
+def test_ids_increase_despite_clock_jumps_and_node_changes(steps: list[tuple[str, int]]) -> None:
     now_ms = NOW_MS
     minter = Minter(node=512, clock_ms=lambda: now_ms)
     ids = [minter.mint()]
@@ -77,13 +77,13 @@ def test_ids_rise_whatever_happens_in_between(steps: list[tuple[str, int]]) -> N
     assert parts(ids[-1]).node == minter.node
 
 
-def test_beyond_4096_in_a_millisecond_it_borrows_from_the_next() -> None:
+def test_over_4096_ids_in_a_millisecond_spill_into_the_next_millisecond() -> None:
     minter = Minter(node=1, clock_ms=lambda: NOW_MS)
     minted = [parts(minter.mint()) for _ in range(2 * 4096 + 1)]
     assert minted == [Snowflake(NOW_MS + k // 4096, 1, k % 4096) for k in range(2 * 4096 + 1)]
 
 
-def test_many_at_once_are_what_one_after_another_would_be() -> None:
+def test_mint_many_returns_the_same_ids_as_repeated_mint() -> None:
     at_once = Minter(node=1000, clock_ms=lambda: NOW_MS)
     in_turn = Minter(node=1000, clock_ms=lambda: NOW_MS)
     assert at_once.mint_many(5) + at_once.mint_many(9_000) == [in_turn.mint() for _ in range(9_005)]
@@ -91,7 +91,7 @@ def test_many_at_once_are_what_one_after_another_would_be() -> None:
     assert at_once.mint() == in_turn.mint()
 
 
-def test_mixing_both_ways_does_not_run_ahead_of_the_clock() -> None:
+def test_mixing_mint_and_mint_many_does_not_run_ahead_of_the_clock() -> None:
     minter = Minter(node=3, clock_ms=lambda: NOW_MS)
     ids: list[str] = []
     for _ in range(100):
@@ -100,7 +100,7 @@ def test_mixing_both_ways_does_not_run_ahead_of_the_clock() -> None:
     assert unix_ms(ids[-1]) == NOW_MS
 
 
-def test_a_clock_that_steps_back_is_waited_for() -> None:
+def test_minter_keeps_its_last_timestamp_when_the_clock_steps_back() -> None:
     now_ms = NOW_MS
     minter = Minter(node=1, clock_ms=lambda: now_ms)
     first = minter.mint()
@@ -112,14 +112,14 @@ def test_a_clock_that_steps_back_is_waited_for() -> None:
     assert parts(minter.mint()) == Snowflake(NOW_MS + 1, 1, 0)
 
 
-def test_a_clock_before_the_epoch_still_gives_rising_ids() -> None:
+def test_clock_before_the_epoch_still_gives_increasing_ids() -> None:
     minter = Minter(node=1, clock_ms=lambda: 0)
     ids = [minter.mint() for _ in range(5)]
     assert rising(ids)
     assert unix_ms(ids[0]) == EPOCH_MS
 
 
-def test_the_last_millisecond_is_the_end() -> None:
+def test_minting_past_the_last_timestamp_raises_id_error() -> None:
     minter = Minter(node=1023, clock_ms=lambda: EPOCH_MS + 2**41 - 1)
     assert len(minter.mint_many(4096)) == 4096
     with pytest.raises(IdError, match="2093"):
@@ -128,7 +128,7 @@ def test_the_last_millisecond_is_the_end() -> None:
         minter.mint_many(1)
 
 
-def test_a_lower_node_injected_in_between_keeps_the_order() -> None:
+def test_ids_keep_increasing_after_switching_to_a_lower_node() -> None:
     minter = Minter(node=900, clock_ms=lambda: NOW_MS)
     before = minter.mint()
     minter.node = 3
@@ -152,7 +152,7 @@ def test_a_bad_node_is_refused(node: int) -> None:
 
 
 @pytest.mark.parametrize("n", [-1, True, 1.5, "1"])
-def test_a_bad_count_is_refused(n: int) -> None:
+def test_mint_many_rejects_an_invalid_count(n: int) -> None:
     with pytest.raises(IdError, match="cannot mint"):
         Minter().mint_many(n)
 
@@ -165,7 +165,7 @@ def test_a_bad_namespace_is_refused(namespace: str) -> None:
         default.mint_many(1, namespace)
 
 
-def test_threads_share_one_rising_sequence() -> None:
+def test_concurrent_threads_mint_unique_increasing_ids() -> None:
     minter = Minter(node=1)
     batches: list[list[str]] = []
     barrier = threading.Barrier(4)
@@ -190,7 +190,7 @@ def test_threads_share_one_rising_sequence() -> None:
     assert len(set(everything)) == len(everything) == 4 * (3_000 + 30 * 7)
 
 
-def test_what_one_thread_minted_is_below_what_another_mints_later() -> None:
+def test_ids_increase_when_threads_mint_in_turn() -> None:
     minter = Minter(node=1)
     last = minter.mint()
     for _ in range(50):
@@ -204,7 +204,7 @@ def test_what_one_thread_minted_is_below_what_another_mints_later() -> None:
 
 
 @pytest.mark.slow
-def test_a_signal_handler_may_mint_in_the_middle_of_a_mint() -> None:
+def test_mint_is_reentrant_from_a_signal_handler() -> None:
     minter = Minter(node=1)
     from_handler: list[str] = []
 
@@ -244,7 +244,7 @@ def test_a_signal_handler_may_mint_in_the_middle_of_a_mint() -> None:
     assert len({*ids, *from_handler}) == len(ids) + len(from_handler)
 
 
-def test_a_mint_in_the_middle_of_beginning_a_run_does_not_turn_the_order(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reentrant_mint_during_encoding_keeps_ids_increasing_and_unique(monkeypatch: pytest.MonkeyPatch) -> None:
     minter = Minter(node=1, clock_ms=lambda: NOW_MS)
     ids: list[str] = []
     encode = base62.encode

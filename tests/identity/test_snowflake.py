@@ -14,12 +14,12 @@ def test_the_epoch_is_the_start_of_2024() -> None:
     assert datetime(2024, 1, 1, tzinfo=UTC).timestamp() * 1000 == EPOCH_MS
 
 
-def test_the_last_number_is_the_last_below_2_to_the_63() -> None:
+def test_largest_snowflake_has_all_fields_at_maximum_in_2093() -> None:
     last = unpack(2**63 - 1)
     assert last == Snowflake(EPOCH_MS + 2**41 - 1, 1023, 4095)
     assert datetime.fromtimestamp(last.unix_ms / 1000, UTC).year == 2093
 
 
 @given(st.integers(0, 2**41 - 1), st.integers(0, 1023), st.integers(0, 4095))
-def test_the_parts_lie_where_the_protocol_says(elapsed_ms: int, node: int, sequence: int) -> None:
+def test_unpack_follows_the_protocol_bit_layout(elapsed_ms: int, node: int, sequence: int) -> None:
     assert unpack(elapsed_ms << 22 | node << 12 | sequence) == Snowflake(EPOCH_MS + elapsed_ms, node, sequence)

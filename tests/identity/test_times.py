@@ -14,12 +14,12 @@ from echomq.identity.errors import InvalidInputError
     ("text", "ms"),
     [("500ms", 500), ("90s", 90_000), ("15m", 900_000), ("2h", 7_200_000), ("1.5h", 5_400_000), ("1d12h", 129_600_000)],
 )
-def test_durations_are_read_as_people_write_them(text: str, ms: int) -> None:
+def test_parse_duration_accepts_units_fractions_and_combinations(text: str, ms: int) -> None:
     assert times.parse_duration("--x", text) == ms
 
 
 @pytest.mark.parametrize("text", ["", "5", "h", "1h 5m", "-1s", "٣s", "1e3s", "nan"])
-def test_what_is_no_duration_is_refused(text: str) -> None:
+def test_parse_duration_rejects_invalid_text(text: str) -> None:
     with pytest.raises(InvalidInputError, match="15m, 2h"):
         times.parse_duration("--x", text)
 
@@ -35,7 +35,7 @@ def test_durations_are_shown_by_their_two_largest_units(ms: int | None, text: st
     assert times.format_duration(ms) == text
 
 
-def test_instants_beyond_the_calendar_are_shown_as_they_are() -> None:
+def test_out_of_range_timestamp_is_shown_as_raw_milliseconds() -> None:
     assert times.local_and_utc(2**53) == f"{2**53} ms"
     assert times.local_and_utc(None) == "-"
     assert times.local_and_utc(1_704_067_200_000).endswith("2024-01-01 00:00:00.000 UTC") or (
@@ -43,7 +43,7 @@ def test_instants_beyond_the_calendar_are_shown_as_they_are() -> None:
     )
 
 
-def test_tables_show_utc_in_any_time_zone() -> None:
+def test_utc_text_ignores_the_local_time_zone() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("TZ", "JST-9")
         time.tzset()
@@ -64,7 +64,7 @@ def test_tables_show_utc_in_any_time_zone() -> None:
         ("w, week, 7 days", 604_800_000),
     ],
 )
-def test_a_rate_takes_units_as_people_type_them(periods: str, period_ms: int) -> None:
+def test_parse_rate_accepts_common_unit_spellings(periods: str, period_ms: int) -> None:
     for period in periods.split(", "):
         assert times.parse_rate(f"10/{period}") == times.parse_rate(f"010 / {period}") == (10, period_ms)
 
@@ -83,7 +83,7 @@ def test_a_rate_takes_units_as_people_type_them(periods: str, period_ms: int) ->
         pytest.param("1/" + "9" * 5_000 + "s", "too long", id="long period"),
     ],
 )
-def test_a_wrong_rate_is_refused_in_a_short_message(rate: str, why: str) -> None:
+def test_parse_rate_rejects_an_invalid_rate_with_a_short_message(rate: str, why: str) -> None:
     with pytest.raises(InvalidInputError, match=why) as raised:
         times.parse_rate(rate)
     assert len(str(raised.value)) < 300

@@ -22,7 +22,7 @@ from echomq.identity.url_passwords import without_passwords
         ("'rediss://user:" + "token" * 10 + " is cut", "'rediss://user:*** is cut"),
     ],
 )
-def test_the_password_is_hidden(text: str, shown: str) -> None:
+def test_password_in_a_url_is_masked(text: str, shown: str) -> None:
     assert without_passwords(text) == without_passwords(shown) == shown
 
 
@@ -39,7 +39,7 @@ def test_the_password_is_hidden(text: str, shown: str) -> None:
         '{"url":"redis://host:1","to":"a@b"}',
     ],
 )
-def test_other_text_stays(text: str) -> None:
+def test_text_without_a_url_password_is_unchanged(text: str) -> None:
     assert without_passwords(text) == text
 
 
@@ -47,7 +47,7 @@ def test_other_text_stays(text: str) -> None:
     "misuse",
     [Worker, lambda url: Supervisor([url]), lambda url: dashboard(EchoMQ(), allow=url), lambda url: EchoMQ(wire=url)],
 )
-def test_an_error_does_not_quote_a_url_that_was_given_in_the_wrong_place(misuse) -> None:
+def test_error_hides_the_password_of_a_url_passed_as_the_wrong_argument(misuse) -> None:
     with pytest.raises(EchoMQError, match="@127") as caught:
         misuse("valkey://ada:sesame@127.0.0.1:1")
     assert b"sesame" not in pickle.dumps(caught.value)

@@ -52,7 +52,7 @@ def packed(folder: Path) -> tuple[str, bool]:
 @pytest.mark.slow
 @needs_a_compiler
 @pytest.mark.parametrize("setting", ["", "1"])
-def test_a_wheel_holds_the_module_and_is_for_this_platform_and_any_python(setting: str, tmp_path: Path) -> None:
+def test_wheel_contains_the_module_and_is_tagged_for_the_platform_and_any_python(setting: str, tmp_path: Path) -> None:
     done = build("wheel", tmp_path, ECHOMQ_BUILD_NATIVE=setting)
     assert done.returncode == 0, done.stderr
     tag, holds = packed(tmp_path)
@@ -63,7 +63,7 @@ def test_a_wheel_holds_the_module_and_is_for_this_platform_and_any_python(settin
 
 
 @pytest.mark.slow
-def test_a_module_that_is_not_wanted_is_not_built(tmp_path: Path) -> None:
+def test_build_native_0_builds_a_pure_python_wheel(tmp_path: Path) -> None:
     done = build("wheel", tmp_path, ECHOMQ_BUILD_NATIVE="0")
     assert done.returncode == 0, done.stderr
     assert packed(tmp_path) == ("py3-none-any", False)
@@ -71,7 +71,7 @@ def test_a_module_that_is_not_wanted_is_not_built(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_without_a_compiler_there_is_a_warning_and_a_wheel_of_python_alone(tmp_path: Path) -> None:
+def test_missing_compiler_warns_and_builds_a_pure_python_wheel(tmp_path: Path) -> None:
     done = build("wheel", tmp_path, CC="no-such-compiler --fast")
     assert done.returncode == 0, done.stderr
     assert packed(tmp_path) == ("py3-none-any", False)
@@ -97,7 +97,7 @@ def editable(root: Path, **environment: str) -> tuple[subprocess.CompletedProces
 
 @pytest.mark.slow
 @needs_a_compiler
-def test_an_editable_install_compiles_into_the_tree(tmp_path: Path) -> None:
+def test_editable_install_compiles_the_module_into_the_source_tree(tmp_path: Path) -> None:
     done, output = editable(tmp_path)
     assert done.returncode == 0, done.stderr
     assert output.read_bytes() != b"stale"
@@ -114,7 +114,7 @@ def test_an_editable_install_compiles_into_the_tree(tmp_path: Path) -> None:
     ],
     ids=["unwanted", "no compiler", "needed", "no words"],
 )
-def test_an_editable_install_without_a_module_leaves_none(
+def test_editable_install_removes_the_stale_module_if_none_is_built(
     tmp_path: Path, settings: dict[str, str], code: int, message: str
 ) -> None:
     done, output = editable(tmp_path, **settings)
@@ -124,7 +124,7 @@ def test_an_editable_install_without_a_module_leaves_none(
 
 @pytest.mark.slow
 @needs_a_compiler
-def test_cc_is_read_as_a_shell_does_whoever_reads_it(tmp_path: Path) -> None:
+def test_cc_is_parsed_with_shell_quoting_by_the_build_hook_and_script(tmp_path: Path) -> None:
     compiler = tmp_path / "my 'own' tools" / "cc"
     compiler.parent.mkdir()
     compiler.symlink_to(next(filter(None, map(shutil.which, ("cc", "gcc", "clang")))))
@@ -142,7 +142,7 @@ def test_cc_is_read_as_a_shell_does_whoever_reads_it(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @needs_a_compiler
-def test_a_compiler_that_fails_is_like_none_and_its_words_are_shown(tmp_path: Path) -> None:
+def test_compiler_error_is_shown_and_a_pure_python_wheel_is_built(tmp_path: Path) -> None:
     done = build("wheel", tmp_path, CFLAGS="--no-such-flag")
     assert done.returncode == 0, done.stderr
     assert packed(tmp_path) == ("py3-none-any", False)
@@ -150,7 +150,7 @@ def test_a_compiler_that_fails_is_like_none_and_its_words_are_shown(tmp_path: Pa
 
 
 @pytest.mark.slow
-def test_where_the_module_must_be_built_its_absence_is_an_error(tmp_path: Path) -> None:
+def test_build_native_1_fails_without_a_compiler(tmp_path: Path) -> None:
     done = build("wheel", tmp_path, CC="no-such-compiler", ECHOMQ_BUILD_NATIVE="1")
     assert done.returncode != 0
     assert "native module: no C compiler: no-such-compiler is not on PATH" in done.stderr
@@ -158,14 +158,14 @@ def test_where_the_module_must_be_built_its_absence_is_an_error(tmp_path: Path) 
 
 
 @pytest.mark.slow
-def test_another_setting_is_refused(tmp_path: Path) -> None:
+def test_invalid_build_native_value_fails_the_build(tmp_path: Path) -> None:
     done = build("wheel", tmp_path, ECHOMQ_BUILD_NATIVE="yes")
     assert done.returncode != 0
     assert "ECHOMQ_BUILD_NATIVE=yes: 1 (must be built), 0 (is not built) or nothing is allowed" in done.stderr
 
 
 @pytest.mark.slow
-def test_the_source_archive_holds_what_the_module_is_made_of_and_no_module(tmp_path: Path) -> None:
+def test_sdist_contains_the_module_sources_but_no_binary(tmp_path: Path) -> None:
     done = build("sdist", tmp_path)
     assert done.returncode == 0, done.stderr
     (archive,) = tmp_path.iterdir()
@@ -176,14 +176,16 @@ def test_the_source_archive_holds_what_the_module_is_made_of_and_no_module(tmp_p
     assert not [name for name in names if name.endswith(".so")]
 
 
-def test_the_path_is_absolute_and_there(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_module_path_and_find_module_return_the_module_file(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     file = tmp_path / "echomq.so"
     file.touch()
     monkeypatch.setattr(module_file, "_FILE", file)
     assert module_file.module_path() == module_file.find_module() == file
 
 
-def test_a_package_without_the_module_says_what_to_do(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_module_path_raises_with_advice_when_the_module_is_missing(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     monkeypatch.setattr(module_file, "_FILE", tmp_path / "echomq.so")
     assert module_file.find_module() is None
     with pytest.raises(module_file.ModuleMissingError, match=r"echomq\.so is not there.*C compiler.*wire 4"):

@@ -59,7 +59,7 @@ def _with(call: Call[Any], args: list[Arg]) -> Call[Any]:
 # EMQ.ENQUEUE, EMQ.ENQUEUEMANY
 
 
-def test_enqueue_admits_once(pair: Pair) -> None:
+def test_enqueue_adds_a_job_and_ignores_a_duplicate_id(pair: Pair) -> None:
     job_id = pair.mint()
     assert pair.both(lambda s: jobs.enqueue(s.queue, job_id, b"\0p")) == 1
     assert pair.both(lambda s: jobs.enqueue(s.queue, job_id, b"q")) == 0
@@ -67,7 +67,7 @@ def test_enqueue_admits_once(pair: Pair) -> None:
     assert pair.native.tokens() == 1
 
 
-def test_enqueue_answers_duplicate_while_a_result_lives_and_takes_over_a_ghost(pair: Pair) -> None:
+def test_enqueue_reports_duplicate_for_a_stored_result_but_reuses_a_rowless_id(pair: Pair) -> None:
     done, ghost = pair.mint_many(2)
     pair.arrange(lambda s: s.execute("SET", s.keys.job(done) + ":result", "r", "PX", 60_000))
     pair.arrange(lambda s: s.execute("ZADD", s.keys.pending, 0, ghost))
@@ -76,21 +76,21 @@ def test_enqueue_answers_duplicate_while_a_result_lives_and_takes_over_a_ghost(p
 
 
 @pytest.mark.leaves_unsound("an id that no client of ours mints")
-def test_enqueue_many_takes_an_earlier_row_in_the_place_of_a_result_for_a_duplicate(pair: Pair) -> None:
+def test_enqueue_many_reports_duplicate_if_an_earlier_row_occupies_the_result_key(pair: Pair) -> None:
     (job_id,) = pair.mint_many(1)
     args = (f"{job_id}:result", b"p", job_id, b"p")
     assert pair.both(lambda s: replace(jobs.enqueue_many(s.queue, [(job_id, b"p")]), args=args)) == [1, 0]
 
 
 @pytest.mark.parametrize("count", [1, 63, 65, 999, 1_000, 1_001, 2_345])
-def test_enqueue_many_admits_any_number(pair: Pair, count: int) -> None:
+def test_enqueue_many_adds_all_jobs_for_any_batch_size(pair: Pair, count: int) -> None:
     ids = pair.mint_many(count)
     assert pair.both(lambda s: jobs.enqueue_many(s.queue, [(i, b"p") for i in ids])) == [1] * count
     assert pair.native.tokens() == min(count, 64)
     assert pair.native.run(jobs.pending_size(pair.native.queue)) == count
 
 
-def test_enqueue_many_tells_duplicates_apart(pair: Pair) -> None:
+def test_enqueue_many_reports_duplicates_per_job(pair: Pair) -> None:
     a, b, c = pair.mint_many(3)
     pair.arrange(lambda s: s.run(jobs.enqueue(s.queue, b, b"first")))
     assert pair.both(lambda s: jobs.enqueue_many(s.queue, [(a, b"1"), (b, b"2"), (a, b"3"), (c, b"4")])) == [1, 0, 0, 1]
@@ -99,7 +99,7 @@ def test_enqueue_many_tells_duplicates_apart(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize("wrong", ["", "USR0NgWEfAEJfs", "JOB\0"])
-def test_admission_of_what_is_no_job_refuses_all(pair: Pair, wrong: str) -> None:
+def test_non_job_id_rejects_the_whole_enqueue_call(pair: Pair, wrong: str) -> None:
     good = pair.mint()
     many = lambda s: _with(jobs.enqueue_many(s.queue, [(good, b"p")]), [good, b"p", wrong, b"p"])  # noqa: E731 - one line
     assert pair.refused(many) == "EMQKIND job id must be JOB-namespaced"
@@ -110,7 +110,7 @@ def test_admission_of_what_is_no_job_refuses_all(pair: Pair, wrong: str) -> None
 # EMQ.CLAIM
 
 
-def test_a_claim_takes_the_lowest_ids_under_one_deadline(pair: Pair) -> None:
+def test_claim_takes_the_lowest_ids_with_the_same_lease_deadline(pair: Pair) -> None:
     ids = pending_jobs(pair, 5)
     reply = pair.both(claim(3), claimed)
     assert reply[:2] == [b"", -1]
@@ -126,12 +126,12 @@ def test_a_claim_takes_the_lowest_ids_under_one_deadline(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize("count", [999, 1_000, 1_001, 2_345])
-def test_a_claim_takes_any_number(pair: Pair, count: int) -> None:
+def test_claim_returns_all_jobs_for_large_batch_sizes(pair: Pair, count: int) -> None:
     pending_jobs(pair, count)
     assert len(pair.both(claim(9_000), claimed)) == 2 + 6 * count
 
 
-def test_a_claim_counts_from_the_servers_now(scene: Scene) -> None:
+def test_claim_computes_the_lease_deadline_from_server_time(scene: Scene) -> None:
     scene.run(jobs.enqueue(scene.queue, scene.mint(), b"p"))
     low = scene.now_ms()
     claims = scene.run(jobs.claim_many(scene.queue, 1, lease_ms=5_000))
@@ -139,7 +139,7 @@ def test_a_claim_counts_from_the_servers_now(scene: Scene) -> None:
     assert scene.score("active", claims.jobs[0].id) == claims.now_ms + 5_000
 
 
-def test_a_claim_drops_ghosts_and_takes_the_next(pair: Pair) -> None:
+def test_claim_drops_ids_without_a_row_and_takes_the_next_job(pair: Pair) -> None:
     ids = pending_jobs(pair, 6)
     for at in (0, 2, 3, 5):
         pair.arrange(lambda s, at=at: s.execute("DEL", s.keys.job(ids[at])))
@@ -150,13 +150,13 @@ def test_a_claim_drops_ghosts_and_takes_the_next(pair: Pair) -> None:
 
 @pytest.mark.leaves_unsound("counters that are none")
 @pytest.mark.parametrize("value", ["0", "7", "007", "-1", "x", "", "9" * 15, "9" * 16])
-def test_a_claim_gives_out_counters_as_its_script_does(pair: Pair, value: str) -> None:
+def test_claim_returns_malformed_counters_like_the_script(pair: Pair, value: str) -> None:
     pending_jobs(pair, 1, failures=value, stalled=value, attempts="41")
     assert pair.both(claim(1), claimed)[4] == 42
 
 
 @pytest.mark.parametrize("ceiling", ["0", "1", "2", "3", "9"])
-def test_a_claim_stops_at_the_ceiling(pair: Pair, ceiling: str) -> None:
+def test_claim_applies_the_concurrency_limit_like_the_script(pair: Pair, ceiling: str) -> None:
     active_jobs(pair, 1)
     pending_jobs(pair, 5)
     pair.arrange(lambda s: s.execute("HSET", s.keys.base + "meta", "concurrency", ceiling))
@@ -164,7 +164,7 @@ def test_a_claim_stops_at_the_ceiling(pair: Pair, ceiling: str) -> None:
     pair.both(claim(3), claimed)
 
 
-def test_a_claim_on_a_paused_queue_says_so_and_deletes_the_wakes(pair: Pair) -> None:
+def test_claim_on_a_paused_queue_returns_paused_and_deletes_wakes(pair: Pair) -> None:
     pending_jobs(pair, 2)
     pair.arrange(lambda s: s.run(admin.pause_queue(s.queue)))
     assert pair.both(claim(3), claimed) == [b"paused", -1]
@@ -174,7 +174,7 @@ def test_a_claim_on_a_paused_queue_says_so_and_deletes_the_wakes(pair: Pair) -> 
 @pytest.mark.parametrize("score", ["-5", "0", "1.5", "77", str(LAST), "9e15", "1e300", "inf", "-inf"])
 @pytest.mark.parametrize("place", ["schedule", "repeat", "cron", "plans"])
 @pytest.mark.leaves_unsound("a recurrence without its record")
-def test_a_claim_tells_the_next_instant_worth_trying(pair: Pair, place: str, score: str) -> None:
+def test_claim_returns_the_same_next_due_time_as_the_script(pair: Pair, place: str, score: str) -> None:
     pair.arrange(lambda s: s.execute("ZADD", s.keys.base + place, score, "member"))
     pair.both(claim(1), claimed)
     pair.arrange(lambda s: s.execute("ZADD", s.keys.schedule, 50, "other"))
@@ -202,7 +202,7 @@ LEFT: dict[str, Callable[[Scene, str], object]] = {
 
 @pytest.mark.leaves_unsound("what other clients may leave")
 @pytest.mark.parametrize("what", sorted(LEFT))
-def test_a_claim_leaves_to_the_script_what_it_does_not_do(pair: Pair, what: str) -> None:
+def test_claim_falls_back_to_the_script_for_unsupported_cases(pair: Pair, what: str) -> None:
     ids = pending_jobs(pair, 4)
     LEFT[what](pair.native, ids[2])
     named = {"lane": "lane", "ring": "lane", "rate": "rate"}
@@ -210,7 +210,7 @@ def test_a_claim_leaves_to_the_script_what_it_does_not_do(pair: Pair, what: str)
     assert pair.left_to_script(claim(9)) == f"EMQSTATE claim {noun} not native"
 
 
-def test_a_claim_refuses_a_lease_or_a_number_that_is_invalid(pair: Pair) -> None:
+def test_claim_rejects_an_invalid_lease_or_count(pair: Pair) -> None:
     pending_jobs(pair, 1)
     lease, n = "ERR EMQ.CLAIM lease must be a positive integer", "ERR EMQ.CLAIM n must be a positive integer"
     for wrong in [*NO_NUMBERS, "0"]:
@@ -223,7 +223,7 @@ def test_a_claim_refuses_a_lease_or_a_number_that_is_invalid(pair: Pair) -> None
 # EMQ.COMPLETEMANY
 
 
-def test_settling_answers_for_each_job(pair: Pair) -> None:
+def test_complete_many_returns_a_reply_per_job(pair: Pair) -> None:
     a, b, c = active_jobs(pair, 3)
     (waiting, gone), ghost = pair.mint_many(2), pair.mint()
     pair.arrange(lambda s: s.run(jobs.enqueue_at(s.queue, waiting, b"p", at_ms=FAR)))
@@ -237,7 +237,7 @@ def test_settling_answers_for_each_job(pair: Pair) -> None:
     assert pair.native.execute("HGET", pair.native.keys.base + "metrics:completed", "count") == b"2"
 
 
-def test_settling_keeps_results_and_tells_whoever_waits(pair: Pair, server: Server) -> None:
+def test_complete_many_stores_results_and_publishes_the_job_ids(pair: Pair, server: Server) -> None:
     a, b, c = active_jobs(pair, 3)
     words: list[Arg] = [*(a, 1, b"\0r", 60_000), *(b, 1, b"none", 0), *(c, 1, b"", 120_000)]
     with server.client() as subscriber:
@@ -257,7 +257,7 @@ def received(subscriber: RawClient) -> bytes:
 
 
 @pytest.mark.parametrize("count", [999, 1_000, 1_001, 2_345])
-def test_settling_takes_any_number(pair: Pair, count: int) -> None:
+def test_complete_many_completes_all_jobs_for_large_batch_sizes(pair: Pair, count: int) -> None:
     ids = active_jobs(pair, count)
     assert pair.both(complete(*((i, 1) for i in [*ids, ids[0]]))) == [1] * count + [0]
     assert pair.native.execute("KEYS", f"{pair.native.keys.base}*") == [
@@ -267,7 +267,9 @@ def test_settling_takes_any_number(pair: Pair, count: int) -> None:
 
 @pytest.mark.parametrize("ceiling", [1, 3, 4, 50])
 @pytest.mark.parametrize("waiting", [0, 1, 5])
-def test_settling_wakes_for_the_places_below_a_ceiling(pair: Pair, ceiling: int, waiting: int) -> None:
+def test_complete_many_pushes_wakes_under_a_concurrency_limit_like_the_script(
+    pair: Pair, ceiling: int, waiting: int
+) -> None:
     ids = active_jobs(pair, 4)
     pending_jobs(pair, waiting) if waiting else None
     pair.arrange(Scene.drop_tokens)
@@ -277,7 +279,7 @@ def test_settling_wakes_for_the_places_below_a_ceiling(pair: Pair, ceiling: int,
 
 @pytest.mark.leaves_unsound("a count that is none")
 @pytest.mark.parametrize("active", ["2", "2x", " 2 ", "x", "", "0x2", "2 2"])
-def test_settling_reads_the_active_count_of_a_lane_as_its_script_does(pair: Pair, active: str) -> None:
+def test_complete_many_parses_a_lane_active_count_like_the_script(pair: Pair, active: str) -> None:
     ids = active_jobs(pair, 4)
     waiting = pair.mint_many(4)
     pair.arrange(lambda s: s.into_lane(GROUP, *waiting))
@@ -301,7 +303,7 @@ SPECIAL: dict[str, Callable[[Scene, str], object]] = {
 
 @pytest.mark.leaves_unsound("what the scripts see to")
 @pytest.mark.parametrize("what", sorted(SPECIAL))
-def test_settling_leaves_the_whole_call_to_the_script_for_one_special_job(pair: Pair, what: str) -> None:
+def test_complete_many_falls_back_to_the_script_if_any_job_is_unsupported(pair: Pair, what: str) -> None:
     ids = active_jobs(pair, 5)
     SPECIAL[what](pair.native, ids[3])
     assert pair.left_to_script(complete(*((i, 1) for i in ids))) == "EMQSTATE complete job not native"
@@ -311,7 +313,7 @@ def test_settling_leaves_the_whole_call_to_the_script_for_one_special_job(pair: 
 
 @pytest.mark.leaves_unsound("an id that no client of ours mints")
 @pytest.mark.parametrize("tail", [":result", ":lock", ":logs"])
-def test_settling_leaves_an_id_to_the_script_whose_row_is_a_key_of_another_job(pair: Pair, tail: str) -> None:
+def test_complete_many_falls_back_when_a_row_key_collides_with_another_jobs_key(pair: Pair, tail: str) -> None:
     ids = active_jobs(pair, 2)
     other = ids[0] + tail
     pair.arrange(lambda s: s.execute("HSET", s.keys.job(other), "state", "active", "attempts", 1, "payload", b"p"))
@@ -322,14 +324,14 @@ def test_settling_leaves_an_id_to_the_script_whose_row_is_a_key_of_another_job(p
 
 @pytest.mark.leaves_unsound("keys of another type")
 @pytest.mark.parametrize("name", ["meta", "metrics:completed", "wake"])
-def test_counters_of_another_type_are_no_reason_not_to_settle(pair: Pair, name: str) -> None:
+def test_complete_many_succeeds_despite_wrong_type_meta_metrics_or_wake_key(pair: Pair, name: str) -> None:
     ids = active_jobs(pair, 2)
     pair.arrange(lambda s: s.execute("SET", s.keys.base + name, "x"))
     assert pair.both(complete(*((i, 1) for i in ids))) == [1, 1]
 
 
 @pytest.mark.leaves_unsound("keys of another type")
-def test_a_place_of_another_type_is_refused(pair: Pair) -> None:
+def test_wrong_type_pending_or_active_key_returns_wrongtype(pair: Pair) -> None:
     (job_id,) = active_jobs(pair, 1)
     new = pair.mint()
     pair.arrange(lambda s: s.execute("SET", s.keys.pending, "x"))
@@ -340,7 +342,7 @@ def test_a_place_of_another_type_is_refused(pair: Pair) -> None:
     assert pair.refused(complete((job_id, 1))) == wrong
 
 
-def test_settling_refuses_a_ttl_that_is_invalid_for_all(pair: Pair) -> None:
+def test_invalid_ttl_rejects_the_whole_complete_many_call(pair: Pair) -> None:
     a, b = active_jobs(pair, 2)
     for wrong in NO_NUMBERS:
         words: list[Arg] = [a, 1, b"", 0, b, 1, b"", wrong]
@@ -348,7 +350,7 @@ def test_settling_refuses_a_ttl_that_is_invalid_for_all(pair: Pair) -> None:
         assert refusal == "ERR EMQ.COMPLETEMANY ttl must be a non-negative integer", repr(wrong)
 
 
-def test_settling_refuses_an_id_that_is_no_jobs_for_all(pair: Pair) -> None:
+def test_non_job_id_rejects_the_whole_complete_many_call(pair: Pair) -> None:
     (a,) = active_jobs(pair, 1)
     for wrong in ["", "J", "ORD0NgWEfAEJfs", "JOB\0gWEfAEJfs"]:
         words: list[Arg] = [a, 1, b"", 0, wrong, 1, b"", 0]

@@ -39,7 +39,7 @@ VERBS = ("schedule", "reschedule", "claim", "delay")
 
 
 @pytest.mark.parametrize("verb", VERBS)
-def test_in_a_transaction_no_command_is_out_of_order_with_a_script(scene: Scene, verb: str) -> None:
+def test_command_time_in_a_transaction_falls_between_surrounding_script_times(scene: Scene, verb: str) -> None:
     ids, words = arranged(scene, verb)
     scene.execute("MULTI")
     for each in (("EVAL", NOW + WORK + "return now()", 0), words, ("EVAL", NOW + "return now()", 0)):
@@ -49,14 +49,14 @@ def test_in_a_transaction_no_command_is_out_of_order_with_a_script(scene: Scene,
 
 
 @pytest.mark.parametrize("verb", VERBS)
-def test_in_a_script_a_command_goes_by_the_clock_of_the_script(scene: Scene, verb: str) -> None:
+def test_command_called_from_a_script_uses_the_script_clock(scene: Scene, verb: str) -> None:
     ids, words = arranged(scene, verb)
     lua = NOW + WORK + "local t = now() local reply = redis.call(unpack(ARGV)) return {t, reply, now()}"
     before, reply, after = scene.execute("EVAL", lua, 0, *words)
     assert before <= time_used(scene, verb, ids, reply) <= after
 
 
-def test_a_promote_in_a_script_takes_what_is_due_by_the_clock_of_the_script(scene: Scene) -> None:
+def test_promote_called_from_a_script_uses_the_script_clock(scene: Scene) -> None:
     job_id = scene.mint()
     scene.run(jobs.enqueue_at(scene.queue, job_id, b"p", at_ms=2**52))
     lua = (
@@ -68,7 +68,7 @@ def test_a_promote_in_a_script_takes_what_is_due_by_the_clock_of_the_script(scen
     assert promoted == (1 if after > before else 0)
 
 
-def test_from_one_call_to_the_next_the_clock_goes_on(scene: Scene) -> None:
+def test_time_is_monotonic_across_pipelined_scripts_and_commands(scene: Scene) -> None:
     """No command is behind a script that ran before it, or ahead of one that runs after it."""
     ask = ("EVAL", NOW + "return now()", 0)
     for _ in range(50):

@@ -36,7 +36,7 @@ def _texts(words: Any) -> set[str]:
 
 
 @pytest.mark.parametrize("verb", sorted(CALLS))
-def test_a_command_says_its_arity_flags_and_keys(server: Server, verb: str) -> None:
+def test_command_info_reports_arity_flags_and_key_positions(server: Server, verb: str) -> None:
     call = CALLS[verb]
     with server.client() as client:
         name, arity, flags, first, last, step, *_ = client.execute("COMMAND", "INFO", f"EMQ.{verb.upper()}")[0]
@@ -51,14 +51,14 @@ def test_a_command_says_its_arity_flags_and_keys(server: Server, verb: str) -> N
 
 
 @pytest.mark.parametrize("verb", sorted(CALLS))
-def test_the_server_finds_the_keys(server: Server, verb: str) -> None:
+def test_command_getkeys_returns_the_keys_of_the_call(server: Server, verb: str) -> None:
     call = CALLS[verb]
     with server.client() as client:
         assert client.execute("COMMAND", "GETKEYS", *call.native_words()) == [key.encode() for key in call.keys]
 
 
 @pytest.mark.parametrize("verb", sorted(CALLS))
-def test_the_commands_lie_in_the_categories_of_what_they_touch(kind: Kind, server: Server, verb: str) -> None:
+def test_commands_have_the_expected_acl_categories(kind: Kind, server: Server, verb: str) -> None:
     with server.client() as client:
         of = {c: f"emq.{verb}".encode() in client.execute("ACL", "CAT", c) for c in ("write", "sortedset", "fast")}
         dangerous = client.execute("ACL", "CAT", "dangerous")
@@ -68,7 +68,7 @@ def test_the_commands_lie_in_the_categories_of_what_they_touch(kind: Kind, serve
     assert f"emq.{verb}".encode() not in dangerous
 
 
-def test_a_user_is_held_to_the_commands_and_keys_that_it_may_use(server: Server) -> None:
+def test_acl_restricts_a_user_to_the_allowed_commands_and_keys(server: Server) -> None:
     with server.client() as root, server.client() as client:
         root.execute("ACL", "SETUSER", "narrow", "on", ">s", "-@all", "+emq.schedule", "~emq:{mine}:*")
         try:
@@ -83,7 +83,7 @@ def test_a_user_is_held_to_the_commands_and_keys_that_it_may_use(server: Server)
 
 
 @pytest.mark.parametrize("version", [2, 3])
-def test_replies_are_the_same_on_both_protocols(server: Server, queue: str, version: int) -> None:
+def test_replies_are_the_same_on_resp2_and_resp3(server: Server, queue: str, version: int) -> None:
     with server.client() as client:
         client.execute("HELLO", version)
         words = [
@@ -99,7 +99,9 @@ def test_replies_are_the_same_on_both_protocols(server: Server, queue: str, vers
     ]
 
 
-def test_a_cluster_knows_the_slot_by_the_keys(kind: Kind, start_server: Callable[..., Server]) -> None:
+def test_cluster_routes_commands_by_key_slot_and_rejects_crossslot(
+    kind: Kind, start_server: Callable[..., Server]
+) -> None:
     options = ("--cluster-enabled", "yes", "--cluster-port", str(free_port()))
     node = start_server(kind, module=True, tcp=True, options=options)
     with RawClient(("127.0.0.1", node.port)) as client:
@@ -116,7 +118,9 @@ def test_a_cluster_knows_the_slot_by_the_keys(kind: Kind, start_server: Callable
 
 
 @pytest.mark.leaves_unsound("rows that another node has")
-def test_what_a_cluster_has_moved_is_not_taken_for_gone(kind: Kind, start_server: Callable[..., Server]) -> None:
+def test_commands_return_tryagain_for_rows_missing_during_slot_migration(
+    kind: Kind, start_server: Callable[..., Server]
+) -> None:
     ports = [("--cluster-enabled", "yes", "--cluster-port", str(free_port())) for _ in range(2)]
     nodes = [start_server(kind, module=True, tcp=True, options=options) for options in ports]
     with RawClient(("127.0.0.1", nodes[0].port)) as client, RawClient(("127.0.0.1", nodes[1].port)) as other:
@@ -155,13 +159,13 @@ def slot(client: RawClient, queue: str) -> int:
     return found
 
 
-def test_the_module_is_listed_by_its_name(server: Server) -> None:
+def test_module_list_shows_echomq_version_1(server: Server) -> None:
     with server.client() as client:
         modules = [dict(zip(m[::2], m[1::2], strict=True)) for m in client.execute("MODULE", "LIST")]
     assert [module[b"ver"] for module in modules if module[b"name"] == b"echomq"] == [1]
 
 
-def test_a_second_load_of_it_is_refused(kind: Kind) -> None:
+def test_loading_the_module_twice_fails_server_startup(kind: Kind) -> None:
     with pytest.raises(RuntimeError, match="ended at its start"), _twice(kind) as server:
         assert server.running
 

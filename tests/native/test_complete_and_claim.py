@@ -36,14 +36,14 @@ def seen(reply: Any) -> Any:
     return answers, claims[1], claims[2], claims[3::6]
 
 
-def test_jobs_that_are_done_leave_and_others_come(pair: Pair) -> None:
+def test_call_completes_active_jobs_and_claims_pending_ones(pair: Pair) -> None:
     claimed, waiting = work(pair, 2, 3)
     answers, why, _, new_ids = pair.both(exchange(claimed, 2), seen)
     assert (answers, why, new_ids) == ([1, 1], b"", [i.encode() for i in waiting[:2]])
     assert [pair.native.places(i) for i in (*claimed, *waiting)] == [[], [], ["active"], ["active"], ["pending"]]
 
 
-def test_a_refused_completion_is_that_jobs_alone(pair: Pair) -> None:
+def test_refused_completion_does_not_affect_other_jobs_in_the_call(pair: Pair) -> None:
     claimed, waiting = work(pair, 2, 1)
     pair.arrange(lambda s: s.run(jobs.complete(s.queue, claimed[0], 1)))
     answers, why, _, new_ids = pair.both(
@@ -54,7 +54,7 @@ def test_a_refused_completion_is_that_jobs_alone(pair: Pair) -> None:
     assert (why, new_ids) == (b"empty", [waiting[0].encode()])
 
 
-def test_the_places_of_the_jobs_that_leave_are_free_for_those_that_come(pair: Pair) -> None:
+def test_completed_jobs_free_concurrency_for_the_claim_in_the_same_call(pair: Pair) -> None:
     claimed, waiting = work(pair, 3, 5)
     pair.arrange(lambda s: s.run(admin.set_ceiling(s.queue, 3)))
     pair.arrange(Scene.drop_tokens)
@@ -63,7 +63,7 @@ def test_the_places_of_the_jobs_that_leave_are_free_for_those_that_come(pair: Pa
     assert (answers, why, new_ids) == ([1, 0, 1], b"ceiling", [i.encode() for i in waiting[:2]])
 
 
-def test_a_claim_of_nothing_says_why_and_takes_the_wakes_away(pair: Pair) -> None:
+def test_claim_on_a_paused_queue_returns_paused_and_deletes_wakes(pair: Pair) -> None:
     claimed, _ = work(pair, 2, 1)
     pair.arrange(lambda s: s.run(admin.pause_queue(s.queue)))
     pair.arrange(lambda s: s.execute("RPUSH", s.keys.wake, "1"))
@@ -73,7 +73,7 @@ def test_a_claim_of_nothing_says_why_and_takes_the_wakes_away(pair: Pair) -> Non
 
 
 @pytest.mark.parametrize("why", ["lane to serve", "rate", "cancelled job", "job of a lane", "flow"])
-def test_what_either_half_leaves_to_its_script_the_whole_does(pair: Pair, why: str) -> None:
+def test_whole_call_falls_back_to_the_script_if_either_half_is_unsupported(pair: Pair, why: str) -> None:
     claimed, waiting = work(pair, 2, 2)
     match why:
         case "lane to serve":
@@ -95,7 +95,7 @@ def test_what_either_half_leaves_to_its_script_the_whole_does(pair: Pair, why: s
 
 
 @pytest.mark.leaves_unsound("a job that is pending and active at once")
-def test_a_job_that_is_retired_is_not_claimed_from_another_place(pair: Pair) -> None:
+def test_completed_job_that_is_also_in_pending_is_not_claimed_again(pair: Pair) -> None:
     claimed, _ = work(pair, 1, 0)
     for state in ("active", "pending"):
         pair.arrange(lambda s, state=state: s.execute("HSET", s.keys.job(claimed[0]), "state", state))
@@ -105,7 +105,7 @@ def test_a_job_that_is_retired_is_not_claimed_from_another_place(pair: Pair) -> 
     assert (len(answers), claims.jobs) == (1, ())
 
 
-def test_a_call_is_refused_whole_before_anything_is_read(pair: Pair) -> None:
+def test_invalid_argument_rejects_the_whole_call(pair: Pair) -> None:
     claimed, _ = work(pair, 1, 1)
     for changes, text in (
         ({0: "0"}, f"ERR {VERB} lease must be a positive integer"),
@@ -117,13 +117,13 @@ def test_a_call_is_refused_whole_before_anything_is_read(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize("count", ["0", "41", "-3", "007", "", "1.5", str(2**53 - 1), str(2**53), str(2**63 - 1)])
-def test_completions_are_counted_as_the_server_would_whatever_the_counter_holds(pair: Pair, count: str) -> None:
+def test_completed_counter_is_updated_like_the_script_for_any_stored_value(pair: Pair, count: str) -> None:
     claimed, _ = work(pair, 2, 1)
     pair.arrange(lambda s: s.execute("HSET", f"{s.keys.base}metrics:completed", "count", count))
     assert pair.both(exchange(claimed), lambda reply: reply[0]) == [1, 1]
 
 
-def test_logs_and_lock_go_with_a_row_that_says_nothing_of_them(pair: Pair) -> None:
+def test_completion_deletes_logs_and_lock_keys_not_recorded_in_the_row(pair: Pair) -> None:
     """Released clients write both without touching the row, also at its first attempt."""
     claimed, _ = work(pair, 1, 1)
     pair.arrange(lambda s: s.execute("RPUSH", f"{s.keys.job(claimed[0])}:logs", "a line"))

@@ -35,14 +35,14 @@ def wires(kind: Kind, tmp_path: Path) -> Iterator[WireComparison]:
 
 @pytest.mark.chaos
 @pytest.mark.deadline(180)
-def test_random_sequences_are_the_same_on_both_wires(wires: WireComparison) -> None:
+def test_random_call_sequences_behave_the_same_as_commands_and_scripts(wires: WireComparison) -> None:
     assert compare(wires, SEQUENCES, number=1) == SEQUENCES
     assert wires.steps > 20 * SEQUENCES
     assert wires.refused > SEQUENCES
     assert wires.left > 0
 
 
-def test_the_clock_is_the_tests_and_a_difference_is_seen(wires: WireComparison) -> None:
+def test_comparison_controls_the_server_clock_and_detects_differences(wires: WireComparison) -> None:
     later = jobs.enqueue_in("q", IDS[0], b"p", delay_ms=500)
     wires.play([later])
     with wires.primary.client() as client:

@@ -67,7 +67,7 @@ def test_an_append_only_file_loads_on_a_server_without_the_module(
 
 
 @pytest.mark.slow
-def test_a_replica_without_the_module_follows(kind: Kind, start_server: Callable[..., Server]) -> None:
+def test_replica_without_the_module_replicates_all_writes(kind: Kind, start_server: Callable[..., Server]) -> None:
     primary = start_server(kind, module=True, tcp=True, options=("--repl-diskless-sync-delay", "0"))
     replica = start_server(kind, module=False, options=("--replicaof", f"127.0.0.1 {primary.port}"))
     with primary.client() as client, replica.client() as follower:
@@ -88,7 +88,9 @@ def test_a_replica_with_the_module_refuses_to_write(kind: Kind, start_server: Ca
 
 
 @pytest.mark.slow
-def test_a_promote_is_replicated_by_a_vector_for_a_thousand(kind: Kind, start_server: Callable[..., Server]) -> None:
+def test_promote_replicates_one_zadd_and_zrem_per_thousand_jobs(
+    kind: Kind, start_server: Callable[..., Server]
+) -> None:
     server = start_server(kind, module=True, aof=True, options=("--appendfsync", "always"))
     with server.client() as client:
         scene = Scene(NativeRunner(client), "aof")
@@ -103,7 +105,7 @@ def test_a_promote_is_replicated_by_a_vector_for_a_thousand(kind: Kind, start_se
     assert counts == {b"ZADD": 2, b"ZREM": 2, b"HSET": 1_500, b"LPUSH": 0, b"MULTI": 1}
 
 
-def test_a_parked_consumer_wakes(server: Server, scene: Scene) -> None:
+def test_commands_wake_a_consumer_blocked_on_the_wake_list(server: Server, scene: Scene) -> None:
     with server.client() as parked:
         first, second = scene.minter.mint_many(2)
 
@@ -136,7 +138,7 @@ def _text(reply: Any) -> str:
     return reply.decode() if isinstance(reply, bytes) else str(reply)
 
 
-def test_a_transaction_runs_them_in_one_step(scene: Scene) -> None:
+def test_commands_run_inside_multi_exec(scene: Scene) -> None:
     job_id = scene.mint()
     sound = jobs.enqueue_at(scene.queue, job_id, b"p", at_ms=1)
     scene.execute("MULTI")
@@ -149,7 +151,7 @@ def test_a_transaction_runs_them_in_one_step(scene: Scene) -> None:
     assert scene.places(job_id) == ["pending"]
 
 
-def test_whoever_watches_a_key_sees_a_write_and_no_refusal(server: Server, scene: Scene) -> None:
+def test_watch_is_triggered_by_writes_but_not_by_refused_calls(server: Server, scene: Scene) -> None:
     job_id = scene.mint()
     scene.run(jobs.enqueue_at(scene.queue, job_id, b"p", at_ms=FAR))
     with server.client() as watcher:
@@ -168,7 +170,7 @@ def test_whoever_watches_a_key_sees_a_write_and_no_refusal(server: Server, scene
         assert disturbed(lambda: scene.run(jobs.promote(scene.queue)))
 
 
-def test_keyspace_events_are_the_scripts(server: Server, scene: Scene) -> None:
+def test_schedule_emits_zadd_hset_and_lpush_keyspace_events(server: Server, scene: Scene) -> None:
     scene.execute("CONFIG", "SET", "notify-keyspace-events", "KA")
     try:
         with server.client() as subscriber:

@@ -41,7 +41,7 @@ def native(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.deadline(120)
-def test_nothing_is_reported_in_a_host_of_our_own_nor_in_a_server(native: Path) -> None:
+def test_fuzzing_finds_no_errors_in_the_mock_host_or_a_real_server(native: Path) -> None:
     done = shell("sh", FUZZ / "run", str(SECONDS), ECHOMQ_PYTHON=sys.executable, ECHOMQ_FUZZ_SEED="1")
     assert done.returncode == 0, done.stdout + done.stderr
     assert done.stdout.endswith("fuzz: no report\n")
@@ -62,7 +62,7 @@ def test_nothing_is_reported_in_a_host_of_our_own_nor_in_a_server(native: Path) 
     ],
     ids=["a step beyond a buffer", "a write that is not replicated"],
 )
-def test_a_fault_that_is_planted_is_found(native: Path, file: str, right: str, wrong: str, report: str) -> None:
+def test_fuzzer_finds_an_injected_bug(native: Path, file: str, right: str, wrong: str, report: str) -> None:
     source = native / file
     text = source.read_text()
     assert right in text

@@ -56,20 +56,20 @@ def job_id(pair: Pair) -> str:
 
 @pytest.mark.parametrize("verb", TIMED)
 @pytest.mark.parametrize("mode", ["at", "in"])
-def test_a_due_is_a_canonical_whole_number(pair: Pair, job_id: str, verb: str, mode: str) -> None:
+def test_due_time_must_be_a_canonical_non_negative_integer(pair: Pair, job_id: str, verb: str, mode: str) -> None:
     for wrong in NO_NUMBERS:
         refusal = pair.refused(lambda s, wrong=wrong: last(call_of(verb, s, job_id), wrong, mode))
         assert refusal == f"ERR EMQ.{verb} due must be a non-negative integer", repr(wrong)
 
 
 @pytest.mark.parametrize("verb", TIMED)
-def test_a_due_stays_below_2_to_53_also_when_now_is_added(pair: Pair, job_id: str, verb: str) -> None:
+def test_delay_that_pushes_the_due_time_past_2_pow_53_is_rejected(pair: Pair, job_id: str, verb: str) -> None:
     for wrong in (LAST, LAST - pair.native.now_ms() + 1):
         refusal = pair.refused(lambda s, wrong=wrong: last(call_of(verb, s, job_id), wrong, "in"))
         assert refusal == f"ERR EMQ.{verb} due must be a non-negative integer"
 
 
-def test_the_longest_times_are_taken(pair: Pair, job_id: str) -> None:
+def test_boundary_due_times_are_accepted(pair: Pair, job_id: str) -> None:
     other = pair.mint()
     assert pair.both(lambda s: jobs.enqueue_at(s.queue, other, b"p", at_ms=LAST)) == 1
     assert pair.both(lambda s: jobs.reschedule(s.queue, other, at_ms=0)) == 1
@@ -77,14 +77,14 @@ def test_the_longest_times_are_taken(pair: Pair, job_id: str) -> None:
 
 
 @pytest.mark.parametrize("verb", TIMED)
-def test_a_mode_is_in_or_at_to_the_letter(pair: Pair, job_id: str, verb: str) -> None:
+def test_mode_must_be_exactly_in_or_at(pair: Pair, job_id: str, verb: str) -> None:
     for mode in ["", "IN", "At", "on", "at ", " in", "in\0", "i", "inn"]:
         refusal = pair.refused(lambda s, mode=mode: last(call_of(verb, s, job_id), 5, mode))
         assert refusal == f"ERR EMQ.{verb} mode must be in or at", repr(mode)
 
 
 @pytest.mark.parametrize("verb", TIMED)
-def test_an_id_must_be_a_job_id(pair: Pair, job_id: str, verb: str) -> None:
+def test_id_without_the_job_namespace_is_rejected(pair: Pair, job_id: str, verb: str) -> None:
     for wrong in ["", "J", "JO", "job0NgWEfAEJfs", "USR0NgWEfAEJfs", "\0JOB", "JOB\0", "JOB0NgW\0EfAEJf"]:
 
         def own_key(scene: Scene, wrong: str = wrong) -> Call[Any]:
@@ -96,7 +96,7 @@ def test_an_id_must_be_a_job_id(pair: Pair, job_id: str, verb: str) -> None:
 
 
 @pytest.mark.parametrize("verb", ALL)
-def test_another_number_of_arguments_is_redis_own_error(pair: Pair, job_id: str, verb: str) -> None:
+def test_wrong_argument_count_returns_the_standard_arity_error(pair: Pair, job_id: str, verb: str) -> None:
     expected = f"ERR wrong number of arguments for 'emq.{verb.lower()}' command"
     for change in (lambda c: c.args[:-1], lambda c: (*c.args, "more"), lambda c: ()):
         refusal = pair.refused(lambda s, change=change: replace(c := call_of(verb, s, job_id), args=change(c)))
@@ -109,7 +109,7 @@ def test_another_number_of_arguments_is_redis_own_error(pair: Pair, job_id: str,
 
 
 @pytest.mark.parametrize("verb", ALL)
-def test_a_number_of_keys_that_is_wrong_is_refused(pair: Pair, job_id: str, verb: str) -> None:
+def test_wrong_numkeys_is_rejected(pair: Pair, job_id: str, verb: str) -> None:
     call = call_of(verb, pair.native, job_id)
     before = pair.dump(pair.native)
     right = len(call.keys)
@@ -121,7 +121,7 @@ def test_a_number_of_keys_that_is_wrong_is_refused(pair: Pair, job_id: str, verb
 
 
 @pytest.mark.parametrize("verb", ALL)
-def test_a_key_taken_for_an_argument_is_refused_by_both(pair: Pair, job_id: str, verb: str) -> None:
+def test_key_passed_as_an_argument_is_rejected_by_command_and_script(pair: Pair, job_id: str, verb: str) -> None:
     def shifted(scene: Scene, by: int) -> Call[Any]:
         call = call_of(verb, scene, job_id)
         words = (*call.keys, *call.args)
@@ -135,7 +135,7 @@ def test_a_key_taken_for_an_argument_is_refused_by_both(pair: Pair, job_id: str,
 
 
 @pytest.mark.parametrize("verb", ALL)
-def test_a_first_key_that_is_no_queues_is_refused(pair: Pair, job_id: str, verb: str) -> None:
+def test_first_key_without_a_queue_prefix_is_rejected(pair: Pair, job_id: str, verb: str) -> None:
     for key in [
         "",
         "emq:q:schedule",
@@ -155,7 +155,7 @@ def test_a_first_key_that_is_no_queues_is_refused(pair: Pair, job_id: str, verb:
 
 
 @pytest.mark.parametrize("verb", VERBS)
-def test_only_keys_of_the_first_keys_queue_are_touched(pair: Pair, job_id: str, verb: str) -> None:
+def test_command_only_touches_keys_of_the_queue_in_its_first_key(pair: Pair, job_id: str, verb: str) -> None:
     others = pair.native.execute("KEYS", "*")
 
     def build(scene: Scene) -> Call[Any]:
@@ -169,7 +169,7 @@ def test_only_keys_of_the_first_keys_queue_are_touched(pair: Pair, job_id: str, 
 
 
 @pytest.mark.parametrize("verb", TIMED)
-def test_the_checks_come_in_their_order(pair: Pair, job_id: str, verb: str) -> None:
+def test_arguments_are_validated_in_order_mode_due_time_id(pair: Pair, job_id: str, verb: str) -> None:
     def call(scene: Scene, changes: dict[int, Arg]) -> Call[Any]:
         sound = call_of(verb, scene, job_id)
         return with_args(sound, {len(sound.args) + i if i < 0 else i: value for i, value in changes.items()})

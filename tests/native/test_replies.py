@@ -38,7 +38,7 @@ def grouped(scene: Scene, *ids: str) -> None:
 # EMQ.SCHEDULE
 
 
-def test_schedule_admits_once_and_wakes_for_the_earliest(pair: Pair) -> None:
+def test_schedule_ignores_duplicates_and_pushes_a_wake_for_the_earliest_job(pair: Pair) -> None:
     late, early = pair.mint_many(2)
     assert pair.both(lambda s: jobs.enqueue_at(s.queue, late, b"late", at_ms=FAR)) == 1
     assert pair.both(lambda s: jobs.enqueue_at(s.queue, early, b"early", at_ms=7)) == 1
@@ -48,7 +48,7 @@ def test_schedule_admits_once_and_wakes_for_the_earliest(pair: Pair) -> None:
     assert pair.native.tokens() == 2
 
 
-def test_schedule_wakes_nobody_for_what_is_not_the_earliest(pair: Pair) -> None:
+def test_schedule_pushes_no_wake_if_an_earlier_job_exists(pair: Pair) -> None:
     scheduled(pair, at_ms=1)
     pair.arrange(Scene.drop_tokens)
     other = pair.mint()
@@ -56,20 +56,20 @@ def test_schedule_wakes_nobody_for_what_is_not_the_earliest(pair: Pair) -> None:
     assert pair.native.tokens() == 0
 
 
-def test_schedule_counts_in_from_the_servers_now(scene: Scene) -> None:
+def test_schedule_computes_a_delay_from_server_time(scene: Scene) -> None:
     job_id = scene.mint()
     low = scene.now_ms()
     scene.run(jobs.enqueue_in(scene.queue, job_id, b"p", delay_ms=60_000))
     assert low + 60_000 <= (scene.score("schedule", job_id) or 0) <= scene.now_ms() + 60_000
 
 
-def test_schedule_answers_duplicate_while_a_result_lives(pair: Pair) -> None:
+def test_schedule_reports_duplicate_while_a_result_is_stored(pair: Pair) -> None:
     job_id = pair.mint()
     pair.arrange(lambda s: s.execute("SET", s.keys.job(job_id) + ":result", "r", "PX", 60_000))
     assert pair.both(lambda s: jobs.enqueue_at(s.queue, job_id, b"p", at_ms=5)) == 0
 
 
-def test_schedule_takes_over_a_ghost(pair: Pair) -> None:
+def test_schedule_reuses_a_scheduled_id_that_has_no_row(pair: Pair) -> None:
     job_id = pair.mint()
     pair.arrange(lambda s: s.execute("ZADD", s.keys.schedule, 3, job_id))
     assert pair.both(lambda s: jobs.enqueue_at(s.queue, job_id, b"p", at_ms=5)) == 1
@@ -77,7 +77,7 @@ def test_schedule_takes_over_a_ghost(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize("payload", [b"", b"\0\xff\r\n", b"x" * 5_000], ids=["empty", "bytes", "long"])
-def test_schedule_keeps_any_payload(pair: Pair, payload: bytes) -> None:
+def test_schedule_stores_any_payload_unchanged(pair: Pair, payload: bytes) -> None:
     job_id = pair.mint()
     assert pair.both(lambda s: jobs.enqueue_at(s.queue, job_id, payload, at_ms=5)) == 1
     assert pair.native.row(job_id)[b"payload"] == payload
@@ -86,7 +86,7 @@ def test_schedule_keeps_any_payload(pair: Pair, payload: bytes) -> None:
 # EMQ.RESCHEDULE
 
 
-def test_reschedule_moves_the_score_and_nothing_else(pair: Pair) -> None:
+def test_reschedule_changes_the_due_time_and_wakes_only_if_earliest(pair: Pair) -> None:
     job_id, other = scheduled(pair), scheduled(pair, at_ms=50)
     assert pair.both(lambda s: jobs.reschedule(s.queue, job_id, at_ms=60)) == 1
     assert pair.native.tokens() == 0
@@ -95,7 +95,7 @@ def test_reschedule_moves_the_score_and_nothing_else(pair: Pair) -> None:
     assert (pair.native.score("schedule", job_id), pair.native.score("schedule", other)) == (40, 50)
 
 
-def test_reschedule_answers_minus_one_without_a_row_and_drops_the_ghost(pair: Pair) -> None:
+def test_reschedule_returns_minus_1_and_drops_an_id_without_a_row(pair: Pair) -> None:
     job_id = pair.mint()
     assert pair.both(lambda s: jobs.reschedule(s.queue, job_id, at_ms=5)) == -1
     pair.arrange(lambda s: s.execute("ZADD", s.keys.schedule, 3, job_id))
@@ -103,7 +103,7 @@ def test_reschedule_answers_minus_one_without_a_row_and_drops_the_ghost(pair: Pa
     assert pair.native.places(job_id) == []
 
 
-def test_reschedule_refuses_what_is_not_on_the_schedule(pair: Pair) -> None:
+def test_reschedule_rejects_a_job_that_is_not_scheduled(pair: Pair) -> None:
     job_id = active_job(pair)
     assert pair.refused(lambda s: jobs.reschedule(s.queue, job_id, at_ms=5)) == "EMQSTATE reschedule not scheduled"
 
@@ -111,7 +111,7 @@ def test_reschedule_refuses_what_is_not_on_the_schedule(pair: Pair) -> None:
 # EMQ.PROMOTE
 
 
-def test_promote_takes_the_earliest_first_and_at_most_a_batch(pair: Pair) -> None:
+def test_promote_moves_at_most_batch_jobs_earliest_first(pair: Pair) -> None:
     ids = [scheduled(pair, at_ms=at_ms) for at_ms in (30, 10, 20, FAR)]
     assert pair.both(lambda s: jobs.promote(s.queue, batch=2)) == 2
     assert [pair.native.places(job_id) for job_id in ids] == [["schedule"], ["pending"], ["pending"], ["schedule"]]
@@ -121,13 +121,13 @@ def test_promote_takes_the_earliest_first_and_at_most_a_batch(pair: Pair) -> Non
     assert pair.both(lambda s: jobs.promote(s.queue, batch=2)) == 0
 
 
-def test_promote_takes_what_is_due_this_very_millisecond(scene: Scene) -> None:
+def test_promote_includes_jobs_due_in_the_current_millisecond(scene: Scene) -> None:
     job_id = scene.mint()
     scene.run(jobs.enqueue_in(scene.queue, job_id, b"p", delay_ms=0))
     assert scene.run(jobs.promote(scene.queue)) == 1
 
 
-def test_promote_removes_and_counts_a_ghost(pair: Pair) -> None:
+def test_promote_removes_and_counts_ids_without_a_row(pair: Pair) -> None:
     job_id, ghost, wrong = scheduled(pair, at_ms=2), pair.mint(), pair.mint()
     pair.arrange(lambda s: s.execute("ZADD", s.keys.schedule, 1, ghost, 3, wrong, 4, "no id at all"))
     pair.arrange(lambda s: s.execute("SET", s.keys.job(wrong), "no hash"))
@@ -150,7 +150,7 @@ def test_promote_moves_thousands_in_one_call_and_leaves_at_most_64_wakes(pair: P
     assert pair.native.run(jobs.pending_size(pair.native.queue)) == 2_345
 
 
-def test_promote_leaves_a_batch_with_a_grouped_row_to_the_script(pair: Pair) -> None:
+def test_promote_falls_back_to_the_script_for_a_batch_with_a_lane_job(pair: Pair) -> None:
     ids = [scheduled(pair, at_ms=i) for i in range(1, 6)]
     pair.arrange(lambda s: grouped(s, ids[3]))
     assert pair.left_to_script(lambda s: jobs.promote(s.queue)) == "EMQSTATE promote lane not native"
@@ -159,7 +159,7 @@ def test_promote_leaves_a_batch_with_a_grouped_row_to_the_script(pair: Pair) -> 
     pair.arrange(lambda s: s.execute("HDEL", s.keys.job(ids[3]), "group"))
 
 
-def test_promote_refuses_a_batch_that_is_no_positive_integer(pair: Pair) -> None:
+def test_promote_rejects_a_batch_size_that_is_not_a_positive_integer(pair: Pair) -> None:
     scheduled(pair, at_ms=1)
     for batch in ["0", "-1", "", "many", "1.5", " 1", "+1", "01", "1e3", str(2**53), "9" * 40, "1\0"]:
         refusal = pair.refused(lambda s, batch=batch: with_args(jobs.promote(s.queue), {1: batch}))
@@ -169,7 +169,7 @@ def test_promote_refuses_a_batch_that_is_no_positive_integer(pair: Pair) -> None
 # EMQ.DELAY
 
 
-def test_delay_puts_an_active_job_back_and_spends_nothing(pair: Pair) -> None:
+def test_delay_schedules_an_active_job_without_changing_its_counters(pair: Pair) -> None:
     job_id = active_job(pair)
     pair.arrange(
         lambda s: s.execute("HSET", s.keys.job(job_id), "failures", 2, "stalled", 1, "lock", "1", "else", "kept")
@@ -190,7 +190,7 @@ def test_delay_puts_an_active_job_back_and_spends_nothing(pair: Pair) -> None:
     assert pair.native.tokens() == 1
 
 
-def test_delay_refuses_in_order_what_is_gone_stale_or_not_active(pair: Pair) -> None:
+def test_delay_rejects_a_missing_job_stale_token_or_inactive_job_in_that_order(pair: Pair) -> None:
     gone, job_id = pair.mint(), active_job(pair)
     assert pair.refused(lambda s: jobs.delay(s.queue, gone, 1, at_ms=5)) == "EMQSTALE job gone"
     for token in ("2", "01", "1\0", ""):
@@ -210,7 +210,7 @@ def test_delay_drops_an_active_id_without_a_row(pair: Pair) -> None:
     assert pair.native.places(job_id) == []
 
 
-def test_delay_leaves_a_grouped_row_to_the_script_once_all_else_is_right(pair: Pair) -> None:
+def test_delay_of_a_lane_job_falls_back_to_the_script_after_validation(pair: Pair) -> None:
     job_id = active_job(pair)
     pair.arrange(lambda s: grouped(s, job_id))
 
@@ -225,7 +225,7 @@ def test_delay_leaves_a_grouped_row_to_the_script_once_all_else_is_right(pair: P
     pair.arrange(lambda s: s.execute("ZADD", s.keys.active, FAR, job_id))
 
 
-def test_delay_leaves_a_cancelled_job_to_the_script_once_all_else_is_right(pair: Pair) -> None:
+def test_delay_of_a_cancelled_job_falls_back_to_the_script_after_validation(pair: Pair) -> None:
     job_id = active_job(pair)
     pair.arrange(lambda s: s.execute("HSET", s.keys.job(job_id), "cancel", "cancelled: stop"))
 
@@ -244,7 +244,7 @@ def test_delay_leaves_a_cancelled_job_to_the_script_once_all_else_is_right(pair:
     ("ceiling", "active", "waiting", "tokens"),
     [("2", 2, 5, 1), ("2", 2, 0, 0), ("1", 2, 5, 0), ("9", 2, 5, 0), ("0", 1, 5, 0), ("x", 1, 5, 0), (" 2 ", 2, 5, 1)],
 )
-def test_delay_wakes_for_the_place_below_a_ceiling(
+def test_delay_pushes_a_wake_when_it_frees_concurrency_for_a_pending_job(
     pair: Pair, ceiling: str, active: int, waiting: int, tokens: int
 ) -> None:
     first = scheduled(pair, at_ms=1)
@@ -259,7 +259,7 @@ def test_delay_wakes_for_the_place_below_a_ceiling(
 
 
 @pytest.mark.parametrize(("lane", "limit", "paused"), [(1, 0, False), (3, 0, False), (3, 2, False), (3, 1, True)])
-def test_delay_counts_lanes_as_its_script_does(pair: Pair, lane: int, limit: int, paused: bool) -> None:
+def test_delay_counts_lane_jobs_for_wakes_like_the_script(pair: Pair, lane: int, limit: int, paused: bool) -> None:
     claimed = [active_job(pair) for _ in range(3)]
     scheduled(pair, at_ms=1)
     ids = pair.mint_many(lane)

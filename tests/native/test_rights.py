@@ -75,7 +75,7 @@ def places() -> list[tuple[str, int]]:
 
 
 @pytest.mark.parametrize(("verb", "place"), places())
-def test_a_key_that_the_call_names_as_another_is_held_to_the_rights_of_the_user(
+def test_acl_is_checked_on_derived_keys_when_the_call_declares_other_keys(
     scene: Scene, user: Callable[..., RawClient], verb: str, place: int
 ) -> None:
     fill(scene)
@@ -97,7 +97,9 @@ def test_a_key_that_the_call_names_as_another_is_held_to_the_rights_of_the_user(
     assert scene.dump() != before
 
 
-def test_a_script_and_a_transaction_are_no_way_around_it(scene: Scene, user: Callable[..., RawClient]) -> None:
+def test_eval_and_multi_do_not_bypass_the_acl_check_on_derived_keys(
+    scene: Scene, user: Callable[..., RawClient]
+) -> None:
     fill(scene)
     bent = stray(jobs.promote(scene.queue), 1)
     client = user("&*", *(f"~{key}" for key in bent.keys))
@@ -112,7 +114,7 @@ def test_a_script_and_a_transaction_are_no_way_around_it(scene: Scene, user: Cal
     assert scene.dump() == before
 
 
-def test_a_file_that_holds_a_command_with_such_keys_loads(kind: Kind, start_server: Callable[..., Server]) -> None:
+def test_aof_with_a_command_that_declares_the_wrong_keys_loads(kind: Kind, start_server: Callable[..., Server]) -> None:
     server = start_server(kind, module=True, aof=True, options=("--appendfsync", "always"))
     with server.client() as client:
         scene = Scene(NativeRunner(client), "file")
@@ -130,7 +132,7 @@ def test_a_file_that_holds_a_command_with_such_keys_loads(kind: Kind, start_serv
 
 
 @pytest.mark.parametrize("rules", [("resetchannels",), ("&*", "-publish")], ids=["channel", "command"])
-def test_nothing_is_published_where_the_user_may_not_publish(
+def test_completion_skips_publish_when_the_acl_forbids_it(
     server: Server, scene: Scene, user: Callable[..., RawClient], rules: tuple[str, ...]
 ) -> None:
     ids = scene.minter.mint_many(3)

@@ -84,7 +84,7 @@ flights = st.sampled_from(THEMES).flatmap(
 
 @pytest.mark.chaos
 @pytest.mark.deadline(180)
-def test_random_pipelines_are_the_same_on_both_wires(sides: tuple[Side, Side]) -> None:
+def test_random_pipelines_behave_the_same_as_commands_and_scripts(sides: tuple[Side, Side]) -> None:
     scripts, commands = sides
 
     @seed(1)

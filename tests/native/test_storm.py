@@ -14,7 +14,7 @@ COMMANDS = 20_000
 
 @pytest.mark.slow
 @pytest.mark.deadline(120)
-def test_a_server_stays_up_and_sound_in_a_storm(kind: Kind, start_server: Callable[..., Server]) -> None:
+def test_server_stays_up_and_consistent_under_random_commands(kind: Kind, start_server: Callable[..., Server]) -> None:
     with Storm(start_server(kind, module=True), seed=1) as storm:
         run(storm, COMMANDS)
     assert storm.counts.sent >= COMMANDS
@@ -23,7 +23,7 @@ def test_a_server_stays_up_and_sound_in_a_storm(kind: Kind, start_server: Callab
     assert {"EMQSTALE", "EMQSTATE", "EMQKIND", "ERR", "WRONGTYPE"} <= set(storm.counts.refused)
 
 
-def test_a_breach_and_a_server_that_is_gone_are_reported(kind: Kind, start_server: Callable[..., Server]) -> None:
+def test_storm_reports_a_broken_invariant_and_a_crashed_server(kind: Kind, start_server: Callable[..., Server]) -> None:
     server = start_server(kind, module=True)
     with Storm(server, seed=1) as storm:
         storm.valid_calls(500)

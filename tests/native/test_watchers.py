@@ -46,7 +46,7 @@ def noticed(
         return {name for name, watcher in watchers.items() if watcher.execute("EXEC") is None}, sorted(events)
 
 
-def test_each_step_of_a_job_is_noticed_as_by_scripts(notifying_server: Server, pair: Pair) -> None:
+def test_commands_trigger_the_same_watches_and_keyspace_events_as_scripts(notifying_server: Server, pair: Pair) -> None:
     a, b, c, d = ids = pair.mint_many(4)
     steps: list[Callable[[str], Call[Any]]] = [
         lambda queue: jobs.enqueue(queue, a, b"p"),
@@ -66,7 +66,7 @@ def test_each_step_of_a_job_is_noticed_as_by_scripts(notifying_server: Server, p
         assert all(native)
 
 
-def test_keys_that_are_opened_and_not_written_disturb_nobody(notifying_server: Server, scene: Scene) -> None:
+def test_calls_that_write_nothing_trigger_no_watch_or_keyspace_event(notifying_server: Server, scene: Scene) -> None:
     ids = scene.minter.mint_many(2)
     admission = jobs.enqueue_many(scene.queue, [(job_id, b"p") for job_id in ids])
     scene.run(admission)

@@ -41,7 +41,7 @@ def wrong(scene: Scene, name: str, kind: str) -> None:
         *(("delay", "active"), ("delay", "schedule")),
     ],
 )
-def test_a_place_of_another_type_is_refused_before_anything_is_written(
+def test_wrong_type_state_set_returns_wrongtype_before_any_write(
     pair: Pair, verb: str, name: str, kind_of_key: str
 ) -> None:
     job_id, due = pair.mint_many(2)
@@ -56,7 +56,7 @@ def test_a_place_of_another_type_is_refused_before_anything_is_written(
 @pytest.mark.leaves_unsound("keys of another type")
 @pytest.mark.parametrize("verb", sorted(VERBS))
 @pytest.mark.parametrize("name", ["wake", "meta", "pending", "ring", "paused"])
-def test_what_only_wakes_need_is_no_reason_to_refuse(pair: Pair, verb: str, name: str) -> None:
+def test_commands_succeed_when_a_key_needed_only_for_wakes_has_the_wrong_type(pair: Pair, verb: str, name: str) -> None:
     job_id, due, other = pair.mint_many(3)
     pair.arrange(lambda s: s.run(jobs.enqueue(s.queue, job_id, b"p")))
     pair.arrange(lambda s: s.run(jobs.claim(s.queue)))
@@ -76,7 +76,7 @@ def test_what_only_wakes_need_is_no_reason_to_refuse(pair: Pair, verb: str, name
 
 
 @pytest.mark.leaves_unsound("a row of another type")
-def test_a_row_of_another_type_is_no_row_of_an_active_job(pair: Pair) -> None:
+def test_delay_treats_a_wrong_type_row_as_a_missing_job(pair: Pair) -> None:
     job_id = pair.mint()
     pair.arrange(lambda s: s.execute("ZADD", s.keys.active, FAR, job_id))
     pair.arrange(lambda s: wrong(s, f"job:{job_id}", "list"))
@@ -86,7 +86,9 @@ def test_a_row_of_another_type_is_no_row_of_an_active_job(pair: Pair) -> None:
     assert pair.both(lambda s: jobs.reschedule(s.queue, job_id, at_ms=5)) == 1
 
 
-def test_a_full_server_refuses_admission_alone(kind: Kind, start_server: Callable[..., Server]) -> None:
+def test_full_server_refuses_new_jobs_but_allows_moving_existing_ones(
+    kind: Kind, start_server: Callable[..., Server]
+) -> None:
     server = start_server(kind, module=True, options=("--maxmemory-policy", "noeviction"))
     with server.client() as client:
         scene = Scene(NativeRunner(client), "full")

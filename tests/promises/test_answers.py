@@ -11,7 +11,7 @@ from promises.answers import PROMISED, ask, broken, read
 
 
 @pytest.mark.parametrize("stored", PROMISED)
-def test_every_command_answers_as_promised(stored: str) -> None:
+def test_cli_exit_codes_and_json_fields_are_backward_compatible(stored: str) -> None:
     promised = read(stored)
     if wrong := broken(promised, ask(stored, list(promised))):
         pytest.fail("\n".join(wrong), pytrace=False)
@@ -20,7 +20,7 @@ def test_every_command_answers_as_promised(stored: str) -> None:
 @pytest.mark.parametrize(
     ("before", "after"), [(".a int", ".a int"), (".a null", ".a null"), (".a null", ".a int"), (".a null", ".a list")]
 )
-def test_more_is_fine(before: str, after: str) -> None:
+def test_adding_a_json_field_or_filling_a_null_is_compatible(before: str, after: str) -> None:
     assert not broken({"echomq": [before]}, {"echomq": [".b int", after]})
 
 
@@ -28,5 +28,5 @@ def test_more_is_fine(before: str, after: str) -> None:
     ("before", "after"),
     [(".a int", ".b int"), (".a null", ".ab int"), (".a int", ".a str"), (".a int", ".a null"), ("exits with 0", "")],
 )
-def test_less_is_a_breach(before: str, after: str) -> None:
+def test_removing_or_retyping_a_json_field_is_a_breaking_change(before: str, after: str) -> None:
     assert broken({"echomq": [before]}, {"echomq": [after]})

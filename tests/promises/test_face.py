@@ -11,12 +11,12 @@ import echomq
 from promises.face import broken, face, read, things
 
 
-def test_everything_promised_is_there() -> None:
+def test_public_names_and_signatures_are_backward_compatible() -> None:
     if wrong := broken(read(), face()):
         pytest.fail("\n".join(wrong), pytrace=False)
 
 
-def test_every_class_that_a_program_is_handed_can_be_imported() -> None:
+def test_every_class_exposed_by_the_api_is_publicly_importable() -> None:
     unnamed = [f"{thing.__module__}.{name}" for name, thing, _ in things() if "." not in name]
     assert unnamed == [], "export these from a public module, or list them in INNER"
 
@@ -32,15 +32,15 @@ def test_every_class_that_a_program_is_handed_can_be_imported() -> None:
         ("(*a)", "(*b, c=...)"),
     ],
 )
-def test_more_is_fine(before: str, after: str) -> None:
+def test_widening_a_signature_is_compatible(before: str, after: str) -> None:
     assert not broken({"f": before}, {"f": after, "g": ""})
 
 
-def test_a_class_that_was_handed_out_may_be_exported() -> None:
+def test_exporting_a_previously_unexported_class_is_compatible() -> None:
     assert not broken({"Claimed.id": ""}, {"echomq.jobs.Claimed.id": ""})
 
 
-def test_a_name_that_is_gone_is_a_breach() -> None:
+def test_removing_a_public_name_is_a_breaking_change() -> None:
     assert broken({"echomq.jobs.claim": "(queue)"}, {"echomq.lanes.claim": "(queue)"})
 
 
@@ -60,11 +60,11 @@ def test_a_name_that_is_gone_is_a_breach() -> None:
         ("(a)", ""),
     ],
 )
-def test_less_is_a_breach(before: str, after: str) -> None:
+def test_narrowing_or_reordering_a_signature_is_a_breaking_change(before: str, after: str) -> None:
     assert broken({"f": before}, {"f": after})
 
 
-def test_what_hands_out_an_inner_value_is_promised_with_what_takes_it_back() -> None:
+def test_ground_and_exchange_are_public_and_exchange_swaps_the_ground() -> None:
     assert {"echomq.EchoMQ.ground", "echomq.EchoMQ.exchange"} <= face().keys()
     mq = echomq.EchoMQ()
     ground, other = mq.ground, echomq.EchoMQ().ground

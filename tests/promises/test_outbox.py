@@ -19,7 +19,7 @@ from support.apps import burst, envelope
 from support.servers import Server
 
 
-def test_what_was_left_in_the_outbox_is_sent(server: Server, tmp_path: Path) -> None:
+def test_outbox_rows_written_by_an_earlier_version_are_sent(server: Server, tmp_path: Path) -> None:
     with closing(sqlite3.connect(tmp_path / "db")) as db:
         db.executescript(Path(__file__).with_name("outbox.sql").read_text(encoding="utf-8"))
         ids = [job_id for (job_id,) in db.execute("select id from echomq_outbox order by id")]

@@ -27,7 +27,7 @@ STORED = sorted(Path(__file__).with_name("stored").glob("*/program.py"))
 
 @pytest.mark.deadline(120)
 @pytest.mark.parametrize("program", STORED, ids=lambda program: program.parent.name)
-def test_what_was_stored_is_worked_off(program: Path) -> None:
+def test_jobs_stored_by_an_earlier_version_are_processed(program: Path) -> None:
     with embedded.folder() as home:
         embedded.copy_folder(program.parent, home)
         run = subprocess.run(
@@ -48,7 +48,9 @@ def test_what_was_stored_is_worked_off(program: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.deadline(120)
 @pytest.mark.parametrize("destination", ["server", "cluster"])
-def test_what_0_4_stored_is_worked_off_after_a_copy(destination: str, request: pytest.FixtureRequest) -> None:
+def test_jobs_stored_by_version_0_4_are_processed_after_echomq_copy(
+    destination: str, request: pytest.FixtureRequest
+) -> None:
     """CI also runs this with Redis 7.0 as the destination, which refuses the embedded Valkey's dumps."""
     url = request.getfixturevalue(destination).url
     with embedded.folder() as home:

@@ -35,7 +35,7 @@ def made(line: str) -> tuple[Any, dict[str, Any]]:
 
 
 @pytest.mark.parametrize("line", VALUES, ids=lambda line: line.partition("(")[0])
-def test_a_value_is_used_as_it_always_was(line: str) -> None:
+def test_value_types_keep_their_fields_and_support_copy_and_pickle(line: str) -> None:
     value, given = made(line)
     assert {name: getattr(value, name) for name in given} == given
     assert value == copy.copy(value) == copy.deepcopy(value) == pickle.loads(pickle.dumps(value))
@@ -44,7 +44,7 @@ def test_a_value_is_used_as_it_always_was(line: str) -> None:
 @pytest.mark.parametrize(
     "line", [line for line in VALUES if line not in NAMED_TUPLES + STRUCTS], ids=lambda line: line.partition("(")[0]
 )
-def test_what_was_a_dataclass_is_taken_as_one(line: str) -> None:
+def test_former_dataclasses_still_support_the_dataclass_api(line: str) -> None:
     value, given = made(line)
     fields = dataclasses.fields(value)[: len(given)]
     assert dataclasses.is_dataclass(value)
@@ -60,7 +60,7 @@ def test_what_was_a_dataclass_is_taken_as_one(line: str) -> None:
 
 
 @pytest.mark.parametrize("line", NAMED_TUPLES, ids=lambda line: line.partition("(")[0])
-def test_what_was_a_named_tuple_is_taken_as_one(line: str) -> None:
+def test_former_named_tuples_still_support_the_named_tuple_api(line: str) -> None:
     value, given = made(line)
     plain = tuple(given.values())
     first, *_, last = value

@@ -24,7 +24,7 @@ PLAIN = st.one_of(st.builds(Fixed, MS), DOUBLING)
 
 
 @given(MS, st.integers(1, 10**12))
-def test_fixed_is_always_the_same(ms: int, attempts: int) -> None:
+def test_fixed_delay_is_the_same_for_every_attempt(ms: int, attempts: int) -> None:
     assert delay_ms(Fixed(ms), attempts) == ms
 
 
@@ -34,64 +34,64 @@ def test_exponential_doubles_up_to_its_cap(attempts: int, ms: int) -> None:
 
 
 @given(DOUBLING, ATTEMPTS)
-def test_exponential_is_its_formula(policy: Exponential, attempts: int) -> None:
+def test_exponential_delay_matches_the_capped_doubling_formula(policy: Exponential, attempts: int) -> None:
     assert delay_ms(policy, attempts) == min(policy.base * 2 ** (attempts - 1), policy.cap)
 
 
-def test_a_huge_count_of_attempts_costs_nothing() -> None:
+def test_exponential_returns_its_cap_for_a_huge_attempt_count() -> None:
     """The naive power of the second would never end."""
     assert delay_ms(Exponential(1, MAX_SPAN_MS), 10**9) == MAX_SPAN_MS
     assert delay_ms(Exponential(1, 1), 10**300) == 1
 
 
 @given(PLAIN, ATTEMPTS, st.integers())
-def test_jitter_lies_between_nothing_and_all_of_it(inner: Policy, attempts: int, seed: int) -> None:
+def test_jitter_is_between_zero_and_the_inner_delay(inner: Policy, attempts: int, seed: int) -> None:
     drawn = delay_ms(Jitter(inner), attempts, Random(seed))
     assert 0 <= drawn <= delay_ms(inner, attempts)
     assert drawn == delay_ms(Jitter(inner), attempts, Random(seed))
 
 
-def test_jitter_reaches_both_ends_and_everything_between() -> None:
+def test_jitter_produces_every_value_in_its_inclusive_range() -> None:
     random = Random(1)
     assert {delay_ms(Jitter(Fixed(3)), 1, random) for _ in range(200)} == {0, 1, 2, 3}
     assert {delay_ms(Jitter(Fixed(3)), 1) for _ in range(500)} == {0, 1, 2, 3}
 
 
-def test_jitter_nests() -> None:
+def test_jitter_can_wrap_another_jitter() -> None:
     drawn = {delay_ms(Jitter(Jitter(Fixed(2))), 1, Random(seed)) for seed in range(200)}
     assert drawn == {0, 1, 2}
 
 
-def test_any_callable_is_a_policy() -> None:
+def test_plain_callable_is_accepted_as_a_backoff_policy() -> None:
     assert delay_ms(lambda attempts: attempts * 7, 3) == 21
     assert 0 <= delay_ms(Jitter(lambda attempts: 5), 1) <= 5
 
 
 @pytest.mark.parametrize("result", [2.0, 1.1, Decimal("1.1"), Fraction(3, 2), timedelta(microseconds=1_001)])
-def test_what_a_callable_gives_is_rounded_up(result) -> None:
+def test_callable_result_is_rounded_up_to_whole_milliseconds(result) -> None:
     assert delay_ms(lambda attempts: result, 1) == 2
 
 
-def test_too_much_is_the_longest_allowed() -> None:
+def test_oversized_delay_is_clamped_to_the_maximum() -> None:
     for result in (MAX_SPAN_MS + 1, 10**400, math.inf, Decimal("inf"), timedelta.max):
         assert delay_ms(lambda attempts, result=result: result, 1) == MAX_SPAN_MS
     assert delay_ms(lambda attempts: 1_000 * 1.5**attempts, 5_000) == MAX_SPAN_MS
 
 
 @pytest.mark.parametrize("attempts", [46, 47, 1_024, 5_000])
-def test_a_cap_holds_when_the_formula_under_it_overflows(attempts: int) -> None:
+def test_cap_in_a_callable_still_applies_when_its_formula_overflows(attempts: int) -> None:
     assert delay_ms(lambda n: min(timedelta(seconds=2**n), timedelta(hours=1)), attempts) == 3_600_000
     assert delay_ms(lambda n: min(1_000 * 2.0**n, 60_000), attempts) == 60_000
 
 
 @pytest.mark.parametrize("result", [-1, -math.inf, math.nan, timedelta(seconds=-1), True, None, "5"])
-def test_what_a_callable_gives_is_checked(result) -> None:
+def test_invalid_callable_result_raises_invalid_input_error(result) -> None:
     with pytest.raises(InvalidInputError, match=r"delay that .* gave for attempts=4"):
         delay_ms(lambda attempts: result, 4)
 
 
 @pytest.mark.parametrize("attempts", [0, -1, True, 1.0, "1", None])
-def test_attempts_are_counted_from_one(attempts) -> None:
+def test_attempts_must_be_a_positive_integer(attempts) -> None:
     for policy in (Fixed(1), Exponential(1, 1), Jitter(Fixed(1)), lambda attempts: 1):
         with pytest.raises(InvalidInputError, match="attempts"):
             delay_ms(policy, attempts)
@@ -113,12 +113,12 @@ def test_attempts_are_counted_from_one(attempts) -> None:
         (lambda: delay_ms(5, 1), "not a backoff: 5"),  # type: ignore[arg-type]
     ],
 )
-def test_a_bad_policy_is_refused_when_it_is_made(make, names: str) -> None:
+def test_invalid_policy_arguments_are_rejected_at_construction(make, names: str) -> None:
     with pytest.raises(InvalidInputError, match=names):
         make()
 
 
-def test_policies_are_values() -> None:
+def test_policies_are_immutable_hashable_and_compare_by_value() -> None:
     assert Exponential(base=1, cap=2) == Exponential(1, 2)
     assert {Fixed(1), Fixed(1)} == {Fixed(1)}
     with pytest.raises(AttributeError):

@@ -32,7 +32,7 @@ def moved_after(verb: str, cluster: ClusterServers, queue: str, plan: Plan[T]) -
 
 
 @pytest.mark.slow
-def test_obliterate_leaves_nothing(cluster: ClusterServers, queue: str) -> None:
+def test_obliterate_deletes_all_keys_when_the_queue_migrates_mid_scan(cluster: ClusterServers, queue: str) -> None:
     k = keys(queue)
     with connect(cluster.url + PATIENT) as conn:
         conn.execute("MSET", *(word for number in range(1_200) for word in (f"{k.base}de:{number}", "")))
@@ -41,7 +41,7 @@ def test_obliterate_leaves_nothing(cluster: ClusterServers, queue: str) -> None:
     assert cluster.primary_of(queue).execute("KEYS", f"{k.base}*") == []
 
 
-def test_an_audit_finds_everything(cluster: ClusterServers, queue: str) -> None:
+def test_audit_finds_all_violations_when_the_queue_migrates_mid_scan(cluster: ClusterServers, queue: str) -> None:
     with connect(cluster.url + PATIENT) as conn:
         without_row = {conn.mint() for _ in range(300)}
         conn.execute("ZADD", keys(queue).pending, *(word for each in without_row for word in (0, each)))
@@ -50,7 +50,9 @@ def test_an_audit_finds_everything(cluster: ClusterServers, queue: str) -> None:
     assert {each.subject for each in found} == without_row
 
 
-def test_mending_forgets_no_lane_that_has_a_job(cluster: ClusterServers, queue: str) -> None:
+def test_lane_cleanup_keeps_lanes_with_jobs_when_the_queue_migrates_mid_scan(
+    cluster: ClusterServers, queue: str
+) -> None:
     with connect(cluster.url + PATIENT) as conn:
         conn.run_many(
             admission.admit(queue, conn.mint(), b"", delay_ms=600_000, group=conn.mint("LAN"), lane_text=str(number))

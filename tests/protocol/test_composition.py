@@ -28,23 +28,23 @@ def mixed(text: str) -> Plan[list[Any]]:
     return [first, isinstance(refusal, ServerError), (yield echo(text * 2)), (yield [])]
 
 
-def test_a_list_gets_a_result_or_an_error_for_each_call(server: Server) -> None:
+def test_plan_yielding_a_list_gets_a_result_or_error_per_call(server: Server) -> None:
     with connect(server.url) as conn:
         assert conn.run(mixed("a")) == run_plan_blocking(mixed("a"), conn.run) == [b"a", True, b"aa", []]
 
 
-async def test_a_list_is_awaited_likewise(server: Server) -> None:
+async def test_plan_yielding_a_list_works_on_an_async_connection(server: Server) -> None:
     async with await aconnect(server.url) as conn:
         assert await conn.run(mixed("a")) == [b"a", True, b"aa", []]
 
 
-def test_plans_with_lists_run_together(server: Server) -> None:
+def test_together_combines_plans_that_yield_lists(server: Server) -> None:
     plans: list[Plan[Any]] = [mixed("a"), one(echo("b")), together([mixed("c")])]
     with connect(server.url) as conn:
         assert conn.run(together(plans)) == [[b"a", True, b"aa", []], b"b", [[b"c", True, b"cc", []]]]
 
 
-def test_a_lost_connection_is_no_refusal(server: Server) -> None:
+def test_or_refusal_returns_server_errors_but_raises_on_disconnect(server: Server) -> None:
     with connect(server.url) as conn:
         assert isinstance(conn.run(or_refusal(one(REFUSED))), ServerError)
     for plan in (or_refusal(one(echo("a"))), together([or_refusal(one(echo("a")))])):

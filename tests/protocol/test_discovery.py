@@ -29,12 +29,12 @@ from support.servers import Server
         (b"emq:{a{b}:pending", None),
     ],
 )
-def test_a_key_names_its_queue(key: bytes, queue: str | None) -> None:
+def test_queue_of_extracts_the_queue_name_from_a_key(key: bytes, queue: str | None) -> None:
     assert queue_of(key) == queue
 
 
 @pytest.mark.leaves_unsound("keys of other programs")
-def test_every_queue_is_found_once_whatever_else_is_there(server: Server) -> None:
+def test_queues_lists_each_queue_once_and_ignores_unrelated_keys(server: Server) -> None:
     names = {f"q{n}" for n in range(30)} | {"glob*", "[a-z]", "ü", "back\\"}
     with connect(server.url) as conn, server.client() as raw:
         for name in names:
@@ -54,7 +54,7 @@ def test_every_queue_is_found_once_whatever_else_is_there(server: Server) -> Non
         assert raw.now_ms() <= conn.run(discovery.clock()) <= raw.now_ms()
 
 
-def test_a_queue_knows_a_job_by_its_row_or_by_the_result_it_left(server: Server, queue: str) -> None:
+def test_has_job_is_true_for_a_stored_job_or_its_result(server: Server, queue: str) -> None:
     there, done, never = mint(), mint(), mint()
     with connect(server.url) as conn, server.client() as raw:
         conn.run(jobs.enqueue(queue, there, b"x"))

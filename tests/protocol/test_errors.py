@@ -24,16 +24,16 @@ REFUSALS = {
 
 
 @pytest.mark.parametrize("text", sorted(REFUSALS))
-def test_no_refusal_is_without_advice(text: str) -> None:
+def test_every_script_error_message_includes_advice(text: str) -> None:
     said = str(from_reply(text, verb="verb", subject="mail"))
     assert said.startswith(f"verb mail: {text}; ")
 
 
-def test_the_refusals_are_found() -> None:
+def test_lua_error_scan_finds_known_errors() -> None:
     assert {"EMQSTATE not paused", "EMQLOCK job is locked", "EMQSTALE job gone"} <= REFUSALS
 
 
-def test_a_queue_that_lives_is_named_with_what_to_do(server: Any, queue: str) -> None:
+def test_queue_state_errors_name_the_queue_and_give_advice(server: Any, queue: str) -> None:
     with connect(server.url) as conn:
         job_id = mint()
         conn.run(jobs.enqueue(queue, job_id, b"{}"))
@@ -52,7 +52,7 @@ def test_a_queue_that_lives_is_named_with_what_to_do(server: Any, queue: str) ->
             conn.run(admin.obliterate(queue))
 
 
-def test_an_active_job_is_told_with_what_to_do(server: Any, queue: str) -> None:
+def test_removing_an_active_job_raises_locked_error_with_advice(server: Any, queue: str) -> None:
     with connect(server.url) as conn:
         conn.run(jobs.enqueue(queue, mint(), b"{}"))
         job = conn.run(jobs.claim(queue))
@@ -63,12 +63,12 @@ def test_an_active_job_is_told_with_what_to_do(server: Any, queue: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["LOADING x", "BUSY x", "MASTERDOWN x", "CLUSTERDOWN x", "TRYAGAIN x", "ASK 1 a:2"])
-def test_what_a_server_refuses_for_now_passes(text: str) -> None:
+def test_temporary_server_errors_are_marked_transient(text: str) -> None:
     assert from_reply(text, verb="verb").passes
 
 
 @pytest.mark.parametrize("text", ["MOVED 1 a:2", "BUSYGROUP x", "NOPERM x", "WRONGTYPE x", *sorted(REFUSALS)])
-def test_what_the_same_server_would_refuse_again_does_not_pass(text: str) -> None:
+def test_permanent_server_errors_are_not_marked_transient(text: str) -> None:
     assert not from_reply(text, verb="verb").passes
 
 
@@ -87,7 +87,7 @@ def test_what_the_same_server_would_refuse_again_does_not_pass(text: str) -> Non
         ("BUSYGROUP x", Refusal.OTHER, ""),
     ],
 )
-def test_a_refusal_has_a_kind_and_may_name_something(text: str, kind: Refusal, named: str) -> None:
+def test_decode_refusal_returns_the_error_kind_and_detail(text: str, kind: Refusal, named: str) -> None:
     assert decode_refusal(text) == (kind, named)
 
 
@@ -122,11 +122,11 @@ def wording_read_in(source: str) -> Iterator[str]:
 @pytest.mark.parametrize(
     "code", ["error.reply.endswith('dead')", "job in error.reply", "'x' in str(error)", "text.startswith('NOPERM')"]
 )
-def test_reading_the_wording_is_noticed(code: str) -> None:
+def test_source_scan_detects_code_that_matches_on_error_text(code: str) -> None:
     assert list(wording_read_in(code)) == [code]
 
 
-def test_one_file_reads_the_wording_of_errors() -> None:
+def test_only_allowed_modules_match_on_error_text() -> None:
     sources = {file.relative_to(PACKAGE).as_posix(): file.read_text() for file in PACKAGE.rglob("*.py")}
     found = {
         (name, code)
@@ -138,7 +138,7 @@ def test_one_file_reads_the_wording_of_errors() -> None:
     assert found == {("wire/sockets.py", "'handshake' in str(error)")}
 
 
-def test_the_sender_of_a_signal_is_told_of_a_full_job_in_plain_words() -> None:
+def test_memo_full_error_on_signal_is_reworded_without_internal_terms() -> None:
     error = from_reply("EMQSTATE memo is full", verb="signal", subject="JOB1")
     assert (type(error), error.reply) == (StateError, "EMQSTATE memo is full")
     assert re.fullmatch("job JOB1 has no room for this signal: .*; send a smaller value.*", str(error))

@@ -12,7 +12,7 @@ from echomq.protocol.replies import Claimed, Claims
 CLAIMED = Claimed("JOB1", b"{}", 2, 1, 0)
 
 
-def test_a_call_is_taken_by_the_functions_of_dataclasses() -> None:
+def test_call_and_claims_support_the_dataclasses_functions() -> None:
     call = jobs.pending_size("mail")
     assert dataclasses.is_dataclass(Call)
     assert [field.name for field in dataclasses.fields(call)][:4] == ["verb", "keys", "args", "decode"]
@@ -20,12 +20,12 @@ def test_a_call_is_taken_by_the_functions_of_dataclasses() -> None:
     assert dataclasses.asdict(Claims((CLAIMED,), None, 5, None))["now_ms"] == 5
 
 
-def test_no_value_can_be_changed() -> None:
+def test_claimed_job_is_immutable() -> None:
     with pytest.raises(AttributeError):
         CLAIMED.attempts = 3  # type: ignore[misc]
 
 
-def test_a_claimed_job_is_used_as_the_named_tuple_that_it_was() -> None:
+def test_claimed_job_supports_the_named_tuple_api() -> None:
     job_id, payload, *counts, group = CLAIMED
     assert (job_id, payload, counts, group) == ("JOB1", b"{}", [2, 1, 0], None)
     assert CLAIMED == ("JOB1", b"{}", 2, 1, 0, None)

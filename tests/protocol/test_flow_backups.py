@@ -25,7 +25,7 @@ def stop_before(scene: Scene, root: Node, verb: str, count: int = 1) -> Disconne
 
 
 @pytest.mark.parametrize(("verb", "count"), [*(("flow add", n) for n in range(2, 6)), ("flow backup drop", 1)])
-def test_a_worker_adds_the_rest_and_each_job_runs_once(scene: Scene, verb: str, count: int) -> None:
+def test_worker_finishes_an_interrupted_flow_and_each_job_runs_once(scene: Scene, verb: str, count: int) -> None:
     other = beside(scene, "other")
     root = node(scene, node(scene), node(other, *(node(scene) for _ in range(120))), node(other))
     error = stop_before(scene, root, verb, count)
@@ -39,7 +39,7 @@ def test_a_worker_adds_the_rest_and_each_job_runs_once(scene: Scene, verb: str, 
     assert scene.execute("KEYS", "*:flow:*") == []
 
 
-def test_the_rest_is_what_the_sender_would_have_added(scene: Scene) -> None:
+def test_recovered_flow_is_identical_to_an_uninterrupted_one(scene: Scene) -> None:
     other = beside(scene, "other")
     root = node(scene, Node(other.queue, scene.mint(), b"\0\xff", on_death=OnDeath.IGNORE))
     add(scene, root)
@@ -53,7 +53,7 @@ def test_the_rest_is_what_the_sender_would_have_added(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize(("verb", "count"), [("flow backup", 2), ("flow add", 1), ("flow add", 2)])
-def test_nothing_is_left_if_the_root_was_never_added_or_is_removed(scene: Scene, verb: str, count: int) -> None:
+def test_backup_is_deleted_if_the_root_was_never_added_or_was_removed(scene: Scene, verb: str, count: int) -> None:
     other = beside(scene, "other")
     root = node(scene, node(scene), *(node(other) for _ in range(100)))
     error = stop_before(scene, root, verb, count)
@@ -67,7 +67,7 @@ def test_nothing_is_left_if_the_root_was_never_added_or_is_removed(scene: Scene,
     assert scene.dump() == {}
 
 
-def test_a_sender_that_stalled_before_the_root_stores_its_copy_again(scene: Scene) -> None:
+def test_stalled_sender_stores_the_backup_again_before_adding_the_root(scene: Scene) -> None:
     other = beside(scene, "other")
     root = node(scene, node(other))
     plan = flows.add(root)
@@ -82,7 +82,7 @@ def test_a_sender_that_stalled_before_the_root_stores_its_copy_again(scene: Scen
     assert work_off(other, scene) == [root.children[0].id, root.id]
 
 
-def test_another_job_under_the_id_of_the_root_gets_no_children(scene: Scene) -> None:
+def test_recovery_adds_no_children_if_another_job_took_the_root_id(scene: Scene) -> None:
     other = beside(scene, "other")
     root = node(scene, node(other))
     stop_before(scene, root, "flow add", 2)
@@ -93,7 +93,7 @@ def test_another_job_under_the_id_of_the_root_gets_no_children(scene: Scene) -> 
     assert (claimed(other), scene.execute("KEYS", "*:flow:*")) == ({}, [])
 
 
-def test_a_large_flow_in_one_queue_says_that_it_may_run_too(scene: Scene) -> None:
+def test_interrupted_large_single_queue_flow_is_reported_as_sent_and_runs(scene: Scene) -> None:
     error = stop_before(scene, node(scene, *(node(scene) for _ in range(120))), "flow add", 5)
     assert error is not None
     assert error.sent

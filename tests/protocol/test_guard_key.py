@@ -14,9 +14,7 @@ from support.servers import wire_6
 
 @pytest.mark.skipif(wire_6(), reason="this run sends native commands, and a cluster gets scripts")
 @pytest.mark.deadline(120)
-def test_every_verb_is_refused_on_a_half_moved_queue_and_runs_on_a_whole_one(
-    cluster: ClusterServers, queue: str
-) -> None:
+def test_guarded_calls_are_refused_only_during_slot_migration(cluster: ClusterServers, queue: str) -> None:
     source, slot = cluster.primary_of(queue), slot_of(queue)
     target = next(node for node in cluster.primaries if node is not source)
     with source.client() as client:

@@ -18,7 +18,7 @@ QUEUES = st.text(min_size=1, max_size=20).filter(
 )
 
 
-def test_every_key_is_spelt_as_the_protocol_spells_it() -> None:
+def test_key_names_match_the_protocol() -> None:
     k = keys("mail")
     assert k.base == "emq:{mail}:"
     spelt = {
@@ -59,7 +59,7 @@ def test_every_key_is_spelt_as_the_protocol_spells_it() -> None:
     assert all(key == "emq:{mail}:" + name for key, name in spelt.items())
 
 
-def test_no_other_module_spells_a_key() -> None:
+def test_only_the_keys_module_builds_key_names() -> None:
     """The conformance suite does, so that it checks the spelling."""
     package = Path(echomq.__file__).parent
     spelling = re.compile(r"""(base|prefix|row)(\) \+ | \+ |\})["a-z]*(:[a-z]|[a-z]:)|\bbase \+ "[a-z]|"\{emq\}:""")
@@ -72,7 +72,7 @@ def test_no_other_module_spells_a_key() -> None:
     assert found == {"protocol/keys.py"}
 
 
-def test_the_keys_of_a_name_are_made_once() -> None:
+def test_keys_object_is_cached_per_queue_name() -> None:
     assert keys("mail") is keys("mail")
 
 
@@ -100,11 +100,11 @@ def test_all_keys_of_a_queue_share_the_slot_of_its_name(queue: str) -> None:
         ("", 0),
     ],
 )
-def test_slots_are_the_servers(key: str, slot: int) -> None:
+def test_slot_of_matches_the_cluster_specification(key: str, slot: int) -> None:
     assert slot_of(key) == slot
 
 
 @given(st.sampled_from(" \t\n\r\0{}\x0b\x0c\x1f\x7f\u00a0\u2028\u3000"), st.text(max_size=3), st.text(max_size=3))
-def test_a_name_with_a_character_that_is_not_allowed_is_refused(char: str, before: str, after: str) -> None:
+def test_queue_name_with_a_forbidden_character_is_rejected(char: str, before: str, after: str) -> None:
     with pytest.raises(QueueNameError):
         keys(before + char + after)

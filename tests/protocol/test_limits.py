@@ -65,7 +65,7 @@ def test_a_name_or_key_beyond_its_limit_is_refused(mq: EchoMQ, server: Server, w
     store(mq, "é" * limit)
 
 
-def test_a_calendar_beyond_its_limit_is_refused(mq: EchoMQ) -> None:
+def test_oversized_exclude_list_or_cron_list_is_rejected(mq: EchoMQ) -> None:
     days = [date.fromordinal(740_000 + 2 * each) for each in range(MAX_CALENDAR // 11 + 2)]
     with pytest.raises(InvalidInputError, match=f"exclude .* at most {MAX_CALENDAR:,}"):
         work(mq).cron("0 0 * * *", name="n", exclude=days).register()
@@ -73,7 +73,7 @@ def test_a_calendar_beyond_its_limit_is_refused(mq: EchoMQ) -> None:
         work(mq).cron(["0 0 * * *"] * 30_000, name="n")
 
 
-def test_reports_are_cut_and_the_job_goes_on(mq: EchoMQ, queue: str) -> None:
+def test_oversized_progress_log_and_error_texts_are_truncated(mq: EchoMQ, queue: str) -> None:
     text, mark = "x" * 100_000, "x... [cut from 100,000 characters]"
 
     @mq.job(name="talk", max_attempts=1)
@@ -103,13 +103,13 @@ def test_reports_are_cut_and_the_job_goes_on(mq: EchoMQ, queue: str) -> None:
 
 
 @pytest.mark.parametrize("keep", [None, 10**9])
-def test_a_log_has_a_last_line(mq: EchoMQ, queue: str, keep: int | None) -> None:
+def test_job_log_is_capped_at_max_log_lines(mq: EchoMQ, queue: str, keep: int | None) -> None:
     job = work(mq).enqueue()
     mq.connection().execute("RPUSH", keys(queue).job(job.id) + ":logs", *[b"old"] * MAX_LOG_LINES)
     assert mq.run(admin.add_log(queue, job.id, "new", keep=keep)) == MAX_LOG_LINES
 
 
-def test_what_an_earlier_version_stored_can_be_read_run_and_removed(server: Server, queue: str) -> None:
+def test_oversized_names_stored_by_an_earlier_version_stay_usable(server: Server, queue: str) -> None:
     long = "x" * 20_000
     with EchoMQ(server.url, default_queue=long) as mq:
         ran = mq.job(name=long)(lambda: "ran")

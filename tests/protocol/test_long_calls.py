@@ -32,7 +32,7 @@ def long_batches(conn: Connector) -> None:
 
 
 @pytest.mark.slow
-def test_on_one_server(start_server: Callable[..., Server]) -> None:
+def test_large_batches_stay_within_the_argument_limit_on_a_single_server(start_server: Callable[..., Server]) -> None:
     server = start_server(module=False)
     with connect(server.url) as conn, within_limits(server):
         long_batches(conn)
@@ -45,12 +45,12 @@ def test_on_one_server(start_server: Callable[..., Server]) -> None:
 
 
 @pytest.mark.slow
-def test_on_a_cluster(cluster: ClusterServers) -> None:
+def test_large_batches_succeed_on_a_cluster(cluster: ClusterServers) -> None:
     with connect(cluster.url) as conn:
         long_batches(conn)
 
 
-def test_at_the_sizes_where_the_packing_changes() -> None:
+def test_enqueue_many_stays_within_the_argument_limit_at_packing_boundaries() -> None:
     job = (minter.mint(), b"")
     for size in (MAX_ITEMS // 2, MAX_ITEMS // 2 + 1, MAX_ITEMS - 1, MAX_ITEMS, 10 * MAX_ITEMS - 1):
         assert len(jobs.enqueue_many("q", [job] * size).words()) < 3_999

@@ -55,7 +55,7 @@ def header_of(text: str) -> str:
     return "\n".join(lines[:end])
 
 
-def test_no_two_families_have_a_file_of_the_same_name() -> None:
+def test_lua_file_names_are_unique_across_folders() -> None:
     """Scripts and includes are found by name, so one file would hide the other."""
     families: dict[str, set[str]] = {}
     for path in FILES:
@@ -63,17 +63,17 @@ def test_no_two_families_have_a_file_of_the_same_name() -> None:
     assert {name: found for name, found in families.items() if len(found) > 1} == {}
 
 
-def test_every_file_is_in_a_family_or_a_lib() -> None:
+def test_every_lua_file_is_in_a_family_or_lib_folder() -> None:
     paths = [path.relative_to(FOLDER).as_posix() for path in FILES]
     assert [path for path in paths if not re.fullmatch(r"(lib|(?!lib/)\w+(/lib)?)/\w+\.lua", path)] == []
 
 
-def test_a_script_that_does_not_exist_has_no_source() -> None:
+def test_unknown_script_raises_file_not_found_error() -> None:
     with pytest.raises(FileNotFoundError, match=r"nothing\.lua"):
         _ = Script("nothing").source
 
 
-def test_a_script_opens_with_its_contract() -> None:
+def test_script_header_documents_purpose_keys_arguments_and_reply() -> None:
     for name in NAMES:
         text = text_of(f"{name}.lua")
         assert name in BEST_EFFORT or FIRST_LINE.fullmatch(text.splitlines()[0]), name
@@ -89,12 +89,12 @@ def test_a_script_opens_with_its_contract() -> None:
         assert used <= mapped, f"{name}: KEYS {used - mapped} are not in the header"
 
 
-def test_a_shared_piece_says_what_it_is_for() -> None:
+def test_every_lua_include_starts_with_a_comment() -> None:
     for piece in PIECES:
         assert text_of(f"lib/{piece}.lua").startswith("-- "), piece
 
 
-def test_a_shared_piece_is_included_somewhere() -> None:
+def test_every_lua_include_is_used() -> None:
     for piece in PIECES:
         assert files_with(rf"-- @include( \w+)* {piece}\s"), piece
 
@@ -104,13 +104,13 @@ def files_with(pattern: str) -> set[str]:
     return {name for name in names if re.search(pattern, text_of(name))}
 
 
-def test_one_piece_creates_rows() -> None:
+def test_only_new_job_and_enqueue_lua_create_job_rows() -> None:
     assert files_with(r"'attempts', '?0\b") == {"lib/new_job.lua", "enqueue.lua"}
     replace_a_payload = {"lib/dedup_follower.lua", "lib/drop_expiry.lua", "lib/restart_expiry.lua", "update_data.lua"}
     assert files_with(r"'HSET(NX)?'.*'payload'") - replace_a_payload == {"lib/new_job.lua", "enqueue.lua"}
 
 
-def test_one_piece_adds_to_pending_and_to_lanes() -> None:
+def test_only_make_pending_and_enqueue_lua_add_to_pending_or_lanes() -> None:
     """Any other ZADD names a set of another kind, or only changes a score."""
     named = r"base \.\. ('(active|schedule|dead|plans|resting|flow:parents|metrics:blocked)'|kind|COPIES),"
     named += r"|(registry|seen|failing|died|completed),|[^,]+, 'XX'"
@@ -120,12 +120,12 @@ def test_one_piece_adds_to_pending_and_to_lanes() -> None:
         assert re.search(r"KEYS\[1\] -> (repeat|history|flow:backup)\b", text_of(f"{name}.lua")), name
 
 
-def test_no_verb_writes_a_row_or_a_set_by_a_plain_command() -> None:
+def test_python_code_sends_no_plain_zadd_or_hset_calls() -> None:
     for file in Path(jobs.__file__).parents[1].rglob("*.py"):
         assert not re.search(r'command="(ZADD|HSET|HSETNX)"', file.read_text()), file.name
 
 
-def test_a_source_is_whole_and_holds_no_comment() -> None:
+def test_assembled_script_has_includes_expanded_once_and_comments_stripped() -> None:
     for name in NAMES:
         source = Script(name).source
         assert source.startswith("#!lua") == (name not in BEST_EFFORT), name
@@ -135,18 +135,18 @@ def test_a_source_is_whole_and_holds_no_comment() -> None:
         assert len(locals_) == len(set(locals_)), f"{name}: a piece is included once however often it is named"
 
 
-def test_only_what_adds_data_is_refused_by_a_full_server() -> None:
+def test_only_scripts_that_add_data_lack_the_allow_oom_or_no_writes_flag() -> None:
     for name in set(NAMES) - BEST_EFFORT:
         flags = text_of(f"{name}.lua").splitlines()[0]
         assert ("allow-oom" in flags or "no-writes" in flags) == (name not in GROWS), name
 
 
-def test_a_name_stands_for_one_script() -> None:
+def test_scripts_are_cached_by_name_and_have_distinct_hashes() -> None:
     assert script("claim") is script("claim")
     assert len({s.sha for s in registered()}) == len(registered())
 
 
-def test_a_connect_reads_each_lua_file_once() -> None:
+def test_hashing_all_scripts_reads_each_lua_file_once() -> None:
     program = (
         "import sys\n"
         "opened = []\n"
@@ -161,13 +161,13 @@ def test_a_connect_reads_each_lua_file_once() -> None:
     assert len(opened) == len(set(opened))
 
 
-def test_the_server_knows_a_script_by_the_hash_we_send(runner: Runner) -> None:
+def test_script_sha_matches_the_reply_of_script_load(runner: Runner) -> None:
     for name in NAMES:
         each = Script(name)
         assert runner.execute("SCRIPT", "LOAD", each.source) == each.sha.encode()
 
 
-def test_a_first_key_that_is_no_queues_is_refused(runner: Runner) -> None:
+def test_first_key_without_a_queue_prefix_is_rejected(runner: Runner) -> None:
     source = Script("enqueue").source
     for key in ("job:x", "emq:q:pending", "emq:{}:pending", "xemq:{q}:pending"):
         with pytest.raises(ReplyError, match=r"ERR EMQ\.ENQUEUE first key must begin with"):

@@ -81,7 +81,7 @@ def refuse(name: str, parameter: str, value: Any, error: type[Exception] = Inval
 
 
 @pytest.mark.parametrize("name", BUILDERS)
-def test_what_is_right_is_taken(name: str) -> None:
+def test_valid_arguments_build_a_call_on_the_queue_keys(name: str) -> None:
     build, arguments = BUILDERS[name]
     call = build(**arguments)
     assert call.keys[0].startswith("emq:{q}:")
@@ -89,19 +89,19 @@ def test_what_is_right_is_taken(name: str) -> None:
 
 
 @pytest.mark.parametrize("queue", ["", "a b", "a\tb", "a\n", "{", "}", "a{b}", "\0", "a\0", "\u2028", "\x7f", "\ud800"])
-def test_a_queue_name_outside_the_protocol(queue: str) -> None:
+def test_queue_name_with_forbidden_characters_raises_queue_name_error(queue: str) -> None:
     for name in taking("queue"):
         assert repr(queue) in refuse(name, "queue", queue, QueueNameError) or not queue
 
 
 @pytest.mark.parametrize("queue", [None, 5, b"q", ["q"], {}, 1.5])
-def test_a_queue_name_of_another_type(queue: Any) -> None:
+def test_non_string_queue_name_raises_queue_name_error(queue: Any) -> None:
     for name in taking("queue"):
         assert "str" in refuse(name, "queue", queue, QueueNameError)
 
 
 @given(st.text())
-def test_any_text_is_a_queue_name_or_is_refused_with_its_reason(queue: str) -> None:
+def test_queue_name_is_rejected_only_if_empty_or_with_forbidden_characters(queue: str) -> None:
     try:
         call = jobs.pending_size(queue)
     except QueueNameError:
@@ -118,7 +118,7 @@ def test_any_text_is_a_queue_name_or_is_refused_with_its_reason(queue: str) -> N
         *(None, 5, b"JOB0NgWEfAEJfs", [JOB_ID]),
     ],
 )
-def test_an_id_of_a_wrong_kind_or_shape(job_id: Any) -> None:
+def test_malformed_or_non_job_id_raises_id_error(job_id: Any) -> None:
     for name in taking("job_id"):
         assert repr(job_id) in refuse(name, "job_id", job_id, IdError)
 
@@ -138,7 +138,7 @@ LANE_BUILDERS: dict[str, Callable[[Any], object]] = {
 
 
 @pytest.mark.parametrize("name", LANE_BUILDERS)
-def test_what_is_no_lane_is_refused_with_how_a_text_becomes_one(name: str) -> None:
+def test_invalid_lane_id_raises_id_error_that_suggests_lane_id(name: str) -> None:
     build = LANE_BUILDERS[name]
     build(lanes.lane_id("acme"))
     for wrong, says in (
@@ -152,7 +152,7 @@ def test_what_is_no_lane_is_refused_with_how_a_text_becomes_one(name: str) -> No
 
 
 @given(st.text(alphabet=st.characters(codec="ascii"), min_size=14, max_size=14) | st.text())
-def test_no_text_but_an_id_passes_as_one(text: str) -> None:
+def test_only_well_formed_job_ids_are_accepted(text: str) -> None:
     if re.fullmatch(r"JOB[0-9A-Za-z]{11}", text) and text <= "JOBAzL8n0Y58m7":
         assert jobs.complete("q", text, 1).subject == text
     else:
@@ -170,7 +170,7 @@ TIMES = [
 
 
 @pytest.mark.parametrize("value", [-1, -LAST, LAST + 1, 10**30])
-def test_a_number_out_of_its_range(value: int) -> None:
+def test_out_of_range_number_error_names_the_parameter_and_value(value: int) -> None:
     for name, parameter in TIMES:
         message = refuse(name, parameter, value)
         assert parameter in message
@@ -178,7 +178,7 @@ def test_a_number_out_of_its_range(value: int) -> None:
 
 
 @pytest.mark.parametrize("value", [1.0, 1.5, "5", b"5", True, float("nan"), dt.timedelta(1)])
-def test_a_number_that_is_no_integer(value: Any) -> None:
+def test_non_integer_number_error_names_the_parameter_and_type(value: Any) -> None:
     for name, parameter in TIMES:
         message = refuse(name, parameter, value)
         assert parameter in message
@@ -193,24 +193,24 @@ def test_a_number_that_is_no_integer(value: Any) -> None:
         if parameter in ("lease_ms", "every_ms", "n", "batch", "limit", "max_stalled")
     ],
 )
-def test_what_must_be_at_least_one(name: str, parameter: str) -> None:
+def test_zero_is_rejected_for_parameters_that_must_be_positive(name: str, parameter: str) -> None:
     assert "1" in refuse(name, parameter, 0)
 
 
 @pytest.mark.parametrize("token", [0, -1, "0", "01", "-1", "+1", " 1", "1.0", "", "x", "١", None, 1.0, True, b"1"])
-def test_a_token_that_no_claim_returned(token: Any) -> None:
+def test_invalid_claim_token_is_rejected(token: Any) -> None:
     for name in taking("token"):
         assert repr(token) in refuse(name, "token", token)
 
 
 @pytest.mark.parametrize("name", ["enqueue", "enqueue_at", "enqueue_in", "register", "upsert"])
 @pytest.mark.parametrize("payload", [None, 5, {}, ["p"], bytearray(b"p"), memoryview(b"p"), "\ud800"])
-def test_a_payload_that_is_no_bytes_nor_text(name: str, payload: Any) -> None:
+def test_payload_that_is_not_bytes_or_valid_text_is_rejected(name: str, payload: Any) -> None:
     refuse(name, "template" if name in ("register", "upsert") else "payload", payload)
 
 
 @pytest.mark.parametrize("name", ["enqueue", "enqueue_in", "register"])
-def test_a_payload_above_the_servers_limit(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_payload_raises_payload_too_large_error(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(validation, "MAX_PAYLOAD", 1_000)
     parameter = "template" if name == "register" else "payload"
     build, arguments = BUILDERS[name]
@@ -221,40 +221,40 @@ def test_a_payload_above_the_servers_limit(name: str, monkeypatch: pytest.Monkey
     refuse(name, parameter, "ä" * 501, PayloadTooLargeError)
 
 
-def test_the_servers_limit_is_its_default() -> None:
+def test_max_payload_is_512_mib() -> None:
     assert validation.MAX_PAYLOAD == 512 * 1024 * 1024
 
 
 @pytest.mark.parametrize("name", ["register", "upsert"])
 @pytest.mark.parametrize("value", ["", "a\nb", "\0", "\ud800", None, 5, b"n"])
-def test_a_schedule_name_that_nobody_could_read(name: str, value: Any) -> None:
+def test_register_and_upsert_reject_an_empty_or_unprintable_schedule_name(name: str, value: Any) -> None:
     refuse(name, "name", value)
 
 
 @pytest.mark.parametrize("name", ["cancel", "advance", "fire"])
 @pytest.mark.parametrize("value", ["", None, 5, b"n", "\ud800"])
-def test_a_schedule_name_that_cannot_be_sent(name: str, value: Any) -> None:
+def test_cancel_advance_and_fire_reject_an_invalid_schedule_name(name: str, value: Any) -> None:
     refuse(name, "name", value)
 
 
 @pytest.mark.parametrize("score", ["", None, 5, 1.0, b"1"])
-def test_a_score_that_due_did_not_give(score: Any) -> None:
+def test_fire_rejects_an_empty_or_non_string_score(score: Any) -> None:
     refuse("fire", "score", score)
 
 
 @pytest.mark.parametrize("error", [None, 5, b"e", ValueError("e")])
-def test_an_error_that_is_no_text(error: Any) -> None:
+def test_retry_rejects_a_non_string_error(error: Any) -> None:
     refuse("retry", "error", error)
 
 
 @pytest.mark.parametrize("build", [jobs.reschedule, lambda q, i, **t: jobs.delay(q, i, 1, **t)])
 @pytest.mark.parametrize("times", [{}, {"at_ms": 1, "delay_ms": 1}])
-def test_neither_or_both_times(build: Build, times: dict[str, int]) -> None:
+def test_exactly_one_of_at_ms_and_delay_ms_is_required(build: Build, times: dict[str, int]) -> None:
     with pytest.raises(InvalidInputError, match="exactly one"):
         build("q", JOB_ID, **times)
 
 
-def test_batches_of_nothing() -> None:
+def test_empty_batch_is_rejected() -> None:
     for build in (jobs.enqueue_many, jobs.complete_many, jobs.extend_many):
         for empty in ([], (), iter([])):
             with pytest.raises(InvalidInputError, match="at least one"):
@@ -262,7 +262,7 @@ def test_batches_of_nothing() -> None:
 
 
 @pytest.mark.parametrize("build", [jobs.enqueue_many, jobs.complete_many, jobs.extend_many])
-def test_one_wrong_id_in_a_batch(build: Build) -> None:
+def test_one_non_job_id_rejects_the_whole_batch(build: Build) -> None:
     value: Any = b"p" if build is jobs.enqueue_many else 1
     with pytest.raises(IdError, match="ORD0NgWEfAEJfs"):
         build("q", [(JOB_ID, value), ("ORD0NgWEfAEJfs", value)])
@@ -273,7 +273,7 @@ junk = st.none() | st.booleans() | st.integers() | st.floats() | st.text() | st.
 
 @pytest.mark.slow
 @given(st.data())
-def test_junk_gives_a_call_or_a_refusal_and_never_another_error(data: st.DataObject) -> None:
+def test_random_arguments_build_a_call_or_raise_only_invalid_input_error(data: st.DataObject) -> None:
     name = data.draw(st.sampled_from(sorted(BUILDERS)))
     build, arguments = BUILDERS[name]
     for parameter in data.draw(st.sets(st.sampled_from(sorted(arguments)), min_size=1)):
@@ -285,7 +285,7 @@ def test_junk_gives_a_call_or_a_refusal_and_never_another_error(data: st.DataObj
             assert isinstance(word.encode() if isinstance(word, str) else word, bytes | int)
 
 
-def test_every_verb_knows_its_native_name() -> None:
+def test_native_words_use_the_matching_emq_command_name() -> None:
     minted = Minter().mint()
     call = jobs.enqueue_in("q", minted, b"p", delay_ms=5)
     script = call.script
@@ -301,7 +301,7 @@ def test_every_verb_knows_its_native_name() -> None:
 
 
 @pytest.mark.parametrize("late", [LAST, LAST - 2**42 + 1])
-def test_a_span_that_a_server_could_not_add_to_its_now_is_refused_here_with_the_limit(late: int) -> None:
+def test_duration_that_would_overflow_server_time_is_rejected_with_the_limit(late: int) -> None:
     for build in (
         lambda: jobs.enqueue_in("q", JOB_ID, b"", delay_ms=late),
         lambda: jobs.reschedule("q", JOB_ID, delay_ms=late),
@@ -314,6 +314,6 @@ def test_a_span_that_a_server_could_not_add_to_its_now_is_refused_here_with_the_
             build()
 
 
-def test_a_number_that_is_too_long_to_write() -> None:
+def test_error_for_a_huge_integer_omits_its_digits() -> None:
     with pytest.raises(InvalidInputError, match="not a number of over 100 digits"):
         validation.integer("lane_limit", 10**5_000, least=1)

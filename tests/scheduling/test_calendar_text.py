@@ -40,11 +40,11 @@ def runs(text: str | list[str], **options) -> list[str]:
 
 
 @pytest.mark.parametrize("text", [OUTLOOK, OUTLOOK.replace("\n", "\r\n"), indent(OUTLOOK[1:], "    ")])
-def test_a_whole_file_gives_its_event(text: str) -> None:
+def test_full_icalendar_export_is_parsed_into_its_event(text: str) -> None:
     assert runs(text) == ["02 08", "05 08"]
 
 
-def test_a_line_may_be_folded_anywhere() -> None:
+def test_icalendar_line_folding_is_accepted_at_any_position() -> None:
     text = f"{BERLIN}RRULE:FREQ=DAILY;INTERVAL=2;WKST=SU\r\nEXDATE;TZID=Europe/Berlin:20900104T090000"
     for place in range(1, len(text)):
         if "\n" not in text[place - 1 : place + 2]:
@@ -52,7 +52,7 @@ def test_a_line_may_be_folded_anywhere() -> None:
 
 
 @pytest.mark.parametrize("blank", [" ", "\t", "    "])
-def test_indented_lines_stay_lines(blank: str) -> None:
+def test_indented_rule_lines_are_not_treated_as_folded(blank: str) -> None:
     text = f"{BERLIN}{blank}RRULE:FREQ=DAILY\n{blank}INTERVAL=2\n{blank}# every other day"
     assert runs(text) == ["02 08", "04 08", "06 08"]
 
@@ -66,7 +66,7 @@ def test_indented_lines_stay_lines(blank: str) -> None:
         (";TZID=Pacific Standard Time", "17"),
     ],
 )
-def test_the_zone_is_found_among_the_parameters(parameters: str, hour: str) -> None:
+def test_tzid_is_found_among_other_dtstart_parameters(parameters: str, hour: str) -> None:
     assert runs(f"DTSTART{parameters}:20900102T090000\nDURATION:PT1H\nRRULE:FREQ=DAILY")[0] == f"02 {hour}"
 
 
@@ -80,7 +80,7 @@ def test_the_zone_is_found_among_the_parameters(parameters: str, hour: str) -> N
         "EXDATE:20900103T090000\nEXDATE:20900104T100000",  # the second names no occurrence
     ],
 )
-def test_an_exdate_leaves_its_occurrence_out(exdate: str) -> None:
+def test_exdate_excludes_its_occurrence(exdate: str) -> None:
     text = f"{BERLIN}{exdate}\nRRULE:FREQ=DAILY"
     assert runs(text) == ["02 08", "04 08", "05 08"]
     assert runs(text, exclude=date(2090, 1, 4)) == ["02 08", "05 08", "06 08"]
@@ -98,6 +98,6 @@ def test_an_exdate_leaves_its_occurrence_out(exdate: str) -> None:
         ('DTSTART;TZID="(UTC+01:00) Amsterdam, Berlin":20900102T090000\nRRULE:FREQ=DAILY', "name the largest city"),
     ],
 )
-def test_what_a_schedule_cannot_do_is_named(text: str | list[str], cause: str) -> None:
+def test_unsupported_calendar_text_is_rejected_with_the_cause(text: str | list[str], cause: str) -> None:
     with pytest.raises(InvalidInputError, match=cause):
         Cron(text)

@@ -27,20 +27,20 @@ from echomq import Cron, Every, InvalidInputError
         (["@Daily", "0 0 * * *"], "0 0 * * *"),
     ],
 )
-def test_a_new_spelling_is_stored_so_that_older_workers_read_it(typed: Any, stored: str) -> None:
+def test_alternative_cron_spellings_are_normalized_for_older_workers(typed: Any, stored: str) -> None:
     assert Cron(typed).timing.definition.line == stored
     start = datetime(2090, 1, 1, 0, 0, 1, tzinfo=UTC)
     assert Cron(typed, start=start).preview(1) == [next(CronSim(stored, start))]
 
 
 @pytest.mark.parametrize("typed", ["0 9 15W * *", "0 9 L-3 * *", "5 * * * * *", "FREQ=DAILY", ["@daily", "@hourly"]])
-def test_a_new_meaning_is_not_stored_in_five_fields_and_can_be_given_again(typed: Any) -> None:
+def test_extended_syntax_is_not_stored_as_five_fields_and_round_trips(typed: Any) -> None:
     stored = Cron(typed).timing.definition.line
     assert len(stored.split()) != 5
     assert Cron(stored).timing.definition.line == stored
 
 
-def test_a_line_may_be_a_period_or_name_its_zone() -> None:
+def test_cron_accepts_at_every_cron_tz_and_a_dtstart_time_zone() -> None:
     assert Cron("@every 1h30m").timing == Every(minutes=90).timing
     assert Cron("CRON_TZ=Asia/Tokyo 0 9 * * *").timing == Cron("0 9 * * *", tz="Asia/Tokyo").timing
     rule = Cron("DTSTART;TZID=Asia/Tokyo:20900102T090000\nRRULE:FREQ=DAILY;COUNT=1")
@@ -67,11 +67,11 @@ def test_a_line_may_be_a_period_or_name_its_zone() -> None:
         ([["@daily"]], "must be text"),
     ],
 )
-def test_what_is_not_plain_is_refused_with_the_way_to_write_it(typed: Any, way: str) -> None:
+def test_unsupported_cron_syntax_is_rejected_with_a_suggestion(typed: Any, way: str) -> None:
     with pytest.raises(InvalidInputError, match=re.escape(way)):
         Cron(typed)
 
 
-def test_the_rows_of_a_text_are_its_lines() -> None:
+def test_multiline_text_is_equivalent_to_a_list_of_cron_lines() -> None:
     rows = "# opening\n0 9 * * mon ,wed\n\n@daily  # backup\n"
     assert Cron(rows).timing == Cron(["0 9 * * mon,wed", "@daily"]).timing

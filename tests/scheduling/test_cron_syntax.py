@@ -27,7 +27,7 @@ from echomq.scheduling.cron_syntax import parse_cron, parse_new_cron
         ("0 0 31 4,6,9,11 *", "never comes"),
     ],
 )
-def test_a_wrong_line_is_refused_with_what_is_right(line: str, message: str) -> None:
+def test_invalid_cron_expression_is_rejected_with_an_explanation(line: str, message: str) -> None:
     with pytest.raises(InvalidInputError, match=message):
         parse_cron(line)
 
@@ -45,13 +45,13 @@ def test_a_wrong_line_is_refused_with_what_is_right(line: str, message: str) -> 
         ("0 0 * * */8", "its weekday: a step is from 1 to 7"),
     ],
 )
-def test_a_step_beyond_its_field_is_not_written_and_what_is_registered_goes_on(line: str, message: str) -> None:
+def test_oversized_step_is_rejected_for_new_schedules_but_parsed_for_stored_ones(line: str, message: str) -> None:
     with pytest.raises(InvalidInputError, match=message):
         parse_new_cron(line)
     assert parse_cron(line) == line
 
 
-def test_the_longest_steps_are_written() -> None:
+def test_largest_step_of_each_field_is_accepted() -> None:
     assert parse_new_cron("*/60 */24 */31 */12 */7") == "*/60 */24 */31 */12 */7"
     assert parse_new_cron("@Daily") == "0 0 * * *"
 
@@ -60,7 +60,7 @@ def test_the_longest_steps_are_written() -> None:
     ("line", "means"),
     [(" 0  9 * *  mon-fri ", "0 9 * * MON-FRI"), ("@Daily", "0 0 * * *"), ("0 0 29 2 *", "0 0 29 2 *")],
 )
-def test_a_line_is_kept_in_one_form(line: str, means: str) -> None:
+def test_parse_cron_normalizes_whitespace_case_and_aliases(line: str, means: str) -> None:
     assert parse_cron(line) == means
 
 
@@ -68,5 +68,5 @@ def test_a_line_is_kept_in_one_form(line: str, means: str) -> None:
     ("line", "means"),
     [("5-5/3 * * * *", "5 * * * *"), ("1,15-15/9,20-30/5 0 1 JAN-JAN/2 5-5/1", "1,15,20-30/5 0 1 JAN 5")],
 )
-def test_a_range_of_one_is_one_whatever_its_step(line: str, means: str) -> None:
+def test_single_value_range_with_a_step_is_normalized_to_that_value(line: str, means: str) -> None:
     assert parse_cron(line) == means

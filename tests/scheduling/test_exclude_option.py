@@ -31,18 +31,18 @@ EVE, BOXING_DAY = date(2090, 12, 24), date(2090, 12, 26)
         ([lambda day: day > EVE and day.day % 2, {EVE}], [26, 28, 30]),
     ],
 )
-def test_days_are_left_out_in_the_zone_of_the_schedule(exclude: Any, days: list[int]) -> None:
+def test_excluded_days_use_the_time_zone_of_the_schedule(exclude: Any, days: list[int]) -> None:
     options: Any = {"tz": "Asia/Tokyo", "start": START.replace(day=22), "exclude": exclude}
     for schedule in (Cron("@daily", **options), Every(days=1, **options)):
         assert [at.day for at in schedule.preview(4)] == [23, *days]
 
 
-def test_nothing_or_all_of_the_past_may_be_left_out() -> None:
+def test_exclude_accepts_an_empty_list_and_a_range_from_date_min() -> None:
     assert Every(days=1, exclude=[]).timing.definition.is_plain
     assert Cron("@daily", exclude=(date.min, date(2025, 1, 1))).preview(1)
 
 
-def test_a_calendar_is_stored_compactly_for_two_years_and_alike_for_a_month() -> None:
+def test_callable_exclude_is_stored_compactly_for_two_years_and_is_stable_next_day() -> None:
     timing = Cron("@daily", exclude=lambda day: day.weekday() > 4).timing
     now_ms = int(START.timestamp()) * 1_000
     stored = read_calendars(timing, now_ms).definition.exclude
@@ -52,7 +52,7 @@ def test_a_calendar_is_stored_compactly_for_two_years_and_alike_for_a_month() ->
 
 
 @pytest.mark.parametrize("month", [1, 2, 12])
-def test_holidays_are_read_as_if_each_day_were_asked(month: int) -> None:
+def test_holidays_object_is_stored_like_an_equivalent_callable(month: int) -> None:
     def stored(exclude: Any) -> str:
         now_ms = int(START.replace(month=month).timestamp()) * 1_000
         return read_calendars(Cron("@daily", exclude=exclude).timing, now_ms).definition.exclude
@@ -64,12 +64,12 @@ def test_holidays_are_read_as_if_each_day_were_asked(month: int) -> None:
     assert before != stored(calendar) == stored(lambda day: day in calendar)
 
 
-def test_a_calendar_is_read_on_until_it_allows_a_slot() -> None:
+def test_callable_exclude_is_evaluated_ahead_until_a_run_is_allowed() -> None:
     schedule = Cron("@yearly", start=START, exclude=lambda day: day.year % 5)
     assert [at.year for at in schedule.preview(3)] == [2095, 2100, 2105]
 
 
-def test_slots_and_exclusions_may_alternate_for_years() -> None:
+def test_next_run_is_found_after_years_of_excluded_runs() -> None:
     schedule = Cron(["*/20 * * * *", "1 0 29 2 *"], start=START, exclude=["*/20 * * * *"])
     assert schedule.preview(1) == [datetime(2092, 2, 29, 0, 1, tzinfo=UTC)]
 
@@ -89,7 +89,7 @@ def test_slots_and_exclusions_may_alternate_for_years() -> None:
         (lambda day: True, "no slot"),
     ],
 )
-def test_a_wrong_exclusion_is_refused(exclude: Any, message: str) -> None:
+def test_invalid_exclude_value_is_rejected(exclude: Any, message: str) -> None:
     with pytest.raises(InvalidInputError, match=message):
         Cron("@yearly", exclude=exclude).preview(1)
 
@@ -102,13 +102,13 @@ def test_a_wrong_exclusion_is_refused(exclude: Any, message: str) -> None:
         ("0 9,17 * * mon", ["* 9 * * 1-5", "* 17 * * *"]),
     ],
 )
-def test_a_line_that_excluded_lines_cover_is_refused(line: str, exclude: str | list[str]) -> None:
+def test_cron_line_fully_covered_by_exclusions_is_rejected(line: str, exclude: str | list[str]) -> None:
     with pytest.raises(InvalidInputError, match="no slot"):
         Cron(line, exclude=exclude, tz="Europe/Berlin")
     assert Cron([line, "1 12 * * *"], exclude=exclude).preview(1)[0].hour == 12
 
 
-def test_a_change_to_shared_holidays_is_seen_at_once() -> None:
+def test_mutating_a_holidays_object_takes_effect_on_the_next_read() -> None:
     calendar, now_ms = country_holidays("DE"), 1_800_000_000_000
     before = with_calendars(*parse_exclude(calendar), now_ms)
     calendar[date(2027, 5, 3)] = calendar.pop(date(2027, 5, 1))

@@ -27,7 +27,7 @@ def written(opens: int, closes: int) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("tz", CLOCK_CHANGES)
-def test_the_next_opening_is_the_first_open_minute(tz: str) -> None:
+def test_next_open_matches_a_minute_by_minute_search(tz: str) -> None:
     draw, zone = random.Random(tz), ZoneInfo(tz)
     for _ in range(100):
         change = datetime.fromisoformat(f"{draw.choice(CLOCK_CHANGES[tz])}T00:00Z")
@@ -49,7 +49,7 @@ def test_the_next_opening_is_the_first_open_minute(tz: str) -> None:
         assert hours.next_open(at).astimezone(UTC) == first, (hours, day_off, hour_off, at)
 
 
-def test_a_skipped_hour_is_not_there_and_a_repeated_one_is_open_twice() -> None:
+def test_hours_stay_closed_in_a_dst_gap_and_open_twice_in_a_repeated_hour() -> None:
     night = Hours("02:10-02:40", tz="Europe/Berlin")
 
     def opens(at: str) -> str:

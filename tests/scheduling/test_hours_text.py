@@ -21,7 +21,7 @@ OFFICE = Hours("09:00-17:00", days="mon-fri", tz="Europe/Berlin")
     "hours", ["9:00-17:00", "09:00 - 17:00", "09:00 \u2013 17:00", "9:00\u201417:00", " 9:00\u00a0\u2212\u00a017:00\n"]
 )
 @pytest.mark.parametrize("days", ["Mon-Fri", "MON \u2013 FRI", "Monday-Friday", "Mo-Fr", "MO - fri"])
-def test_spellings_mean_the_same(hours: str, days: str) -> None:
+def test_alternative_spellings_of_hours_and_days_compare_equal(hours: str, days: str) -> None:
     typed = Hours(hours, days=days, tz=ZoneInfo("Europe/Berlin"))
     assert (typed, hash(typed)) == (OFFICE, hash(OFFICE))
 
@@ -38,7 +38,7 @@ def test_spellings_mean_the_same(hours: str, days: str) -> None:
         ("01:00-05:00,7:30-11:00,12:00-12:30", "*", "01:00-05:00,07:30-11:00,12:00-12:30;*;UTC;"),
     ],
 )
-def test_the_stored_text(hours: str, days: str, stored: str) -> None:
+def test_stored_hours_normalizes_ranges_and_day_names(hours: str, days: str, stored: str) -> None:
     assert stored_hours(hours, days, "UTC", ()) == stored
 
 
@@ -52,12 +52,12 @@ def test_the_stored_text(hours: str, days: str, stored: str) -> None:
         ("11:00-10:00", "11:00-22:00", "11:00-24:00,00:00-10:00"),
     ],
 )
-def test_what_may_be_a_twelve_hour_clock_is_refused_with_both_forms(hours: str, by_day: str, as_typed: str) -> None:
+def test_ambiguous_12_hour_range_is_rejected_with_both_interpretations(hours: str, by_day: str, as_typed: str) -> None:
     with pytest.raises(InvalidInputError, match=f"write '{by_day}' if it is, and '{as_typed}' if not"):
         Hours(hours, tz="UTC")
 
 
-def test_every_form_that_a_refusal_offers_is_taken() -> None:
+def test_every_range_suggested_by_an_error_is_accepted() -> None:
     times = [f"{hour}:{minute}" for hour in range(1, 13) for minute in ("00", "30")]
     offered: set[str] = set()
     for hours in (f"{opens}-{closes}" for opens in times for closes in times if opens != closes):
@@ -98,7 +98,7 @@ def test_bad_input_is_refused_with_its_cause(hours: Any, more: dict[str, Any], s
         Hours(hours, **{"tz": "UTC"} | more)
 
 
-def test_a_calendar_of_holidays_closes_them() -> None:
+def test_hours_are_closed_on_excluded_holidays() -> None:
     office = Hours("09:00-17:00", tz="America/New_York", exclude=holidays.country_holidays("US"))
     zone, year = ZoneInfo("America/New_York"), datetime.now(ZoneInfo("UTC")).year + 1
     assert office.next_open(datetime(year, 7, 4, tzinfo=zone)).date() > date(year, 7, 4)
@@ -106,7 +106,7 @@ def test_a_calendar_of_holidays_closes_them() -> None:
     assert repr(office) == "<hours 09:00-17:00 in America/New_York, with exclusions>"
 
 
-def test_hours_are_a_value() -> None:
+def test_hours_support_pickle_equality_and_repr_and_reject_naive_datetimes() -> None:
     assert pickle.loads(pickle.dumps(OFFICE)) == OFFICE != Hours("09:00-17:00", tz="Europe/Berlin")
     assert repr(OFFICE) == "<hours 09:00-17:00 on mon-fri in Europe/Berlin>"
     with pytest.raises(InvalidInputError, match="naive"):

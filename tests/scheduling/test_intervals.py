@@ -62,7 +62,7 @@ def export(server, queue: str) -> Iterator[Export]:
     ("old", "new"),
     [pytest.param(*pair, marks=() if pair[0] == "daily" else pytest.mark.slow) for pair in permutations(TIMES, 2)],
 )
-def test_they_join_after_a_change(export: Export, old: str, new: str) -> None:
+def test_run_intervals_stay_contiguous_after_a_schedule_change(export: Export, old: str, new: str) -> None:
     export.register(old)
     export.run()
     export.mq.clock.advance(hours=0.4 if old in ("hourly", "a short period") else 8.4)
@@ -73,7 +73,7 @@ def test_they_join_after_a_change(export: Export, old: str, new: str) -> None:
 
 
 @pytest.mark.parametrize("last", ["daily", "hourly", "a short period"])
-def test_they_join_after_several_changes_and_a_short_pause(export: Export, last: str) -> None:
+def test_run_intervals_stay_contiguous_after_several_changes_and_a_short_pause(export: Export, last: str) -> None:
     export.register("daily")
     export.run()
     export.mq.clock.advance(hours=8.4)
@@ -86,7 +86,9 @@ def test_they_join_after_several_changes_and_a_short_pause(export: Export, last:
 
 
 @pytest.mark.parametrize(("catch_up", "gaps"), [("one", [0, 0]), ("skip", [24])])
-def test_a_run_that_is_overdue_at_the_change_follows_catch_up(export: Export, catch_up: str, gaps: list[int]) -> None:
+def test_run_overdue_at_a_schedule_change_follows_the_catch_up_policy(
+    export: Export, catch_up: str, gaps: list[int]
+) -> None:
     export.register("daily")
     export.run()
     export.mq.clock.advance(hours=25)
@@ -96,7 +98,9 @@ def test_a_run_that_is_overdue_at_the_change_follows_catch_up(export: Export, ca
 
 
 @pytest.mark.parametrize(("hours_before", "hours_after", "gap"), [(1, 48, 28), (49, 0, 48)])
-def test_a_pause_leaves_its_gap(export: Export, hours_before: int, hours_after: int, gap: int) -> None:
+def test_long_pause_leaves_a_gap_between_run_intervals(
+    export: Export, hours_before: int, hours_after: int, gap: int
+) -> None:
     export.register("daily")
     export.run()
     export.schedule.pause()
@@ -108,7 +112,7 @@ def test_a_pause_leaves_its_gap(export: Export, hours_before: int, hours_after: 
     assert export.gaps() == [gap]
 
 
-def test_a_manual_run_starts_at_the_last_slot_of_the_old_times(export: Export) -> None:
+def test_manual_run_interval_starts_at_the_last_run_of_the_old_schedule(export: Export) -> None:
     export.register("daily")
     export.run()
     export.mq.clock.advance(hours=8)
@@ -118,14 +122,14 @@ def test_a_manual_run_starts_at_the_last_slot_of_the_old_times(export: Export) -
     assert [start for start, _ in export.intervals[1:]] == [NOON, NOON]
 
 
-def test_times_that_never_ran_do_not_count(export: Export) -> None:
+def test_replaced_schedule_that_never_ran_does_not_affect_the_first_interval(export: Export) -> None:
     export.register("daily")
     export.register("later")
     export.run()
     assert export.intervals == [(NOON - 20 * HOUR, NOON + 4 * HOUR)]
 
 
-def test_they_join_when_a_declared_schedule_moves_with_new_times(export: Export) -> None:
+def test_run_intervals_stay_contiguous_when_a_schedule_is_renamed_and_retimed(export: Export) -> None:
     for name, hour, next_run in (("old", 12, NOON), ("new", 9, NOON + 21 * HOUR)):
         formerly = {"formerly": (export.mq.default_queue, "old")} if name == "new" else {}
         export.mq.job(name="export", schedule=Cron(f"0 {hour} * * *", name=name, **formerly))(export.job.function)

@@ -31,7 +31,7 @@ def step(definition: ScheduleDefinition, slot: int, now: int, *, due: int | None
     ("policy", "limit", "expected"),
     [("skip", None, []), ("one", None, [4]), ("all", 3, [2, 3, 4]), ("all", 9, [0, 1, 2, 3, 4]), ("all", 1, [4])],
 )
-def test_five_missed_slots_give_none_one_or_the_newest_by_policy(
+def test_catch_up_policy_selects_which_missed_runs_to_run(
     definition: ScheduleDefinition, policy: str, limit: int | None, expected: list[int]
 ) -> None:
     now = NOON + 4 * HOUR + HOUR // 2
@@ -40,34 +40,34 @@ def test_five_missed_slots_give_none_one_or_the_newest_by_policy(
 
 
 @pytest.mark.parametrize("late_ms", [0, 1, 2_000, 60_000])
-def test_a_slot_that_is_hardly_late_is_not_missed(late_ms: int) -> None:
+def test_run_up_to_a_minute_late_is_not_treated_as_missed(late_ms: int) -> None:
     assert step(catching_up(HOURLY, "skip"), NOON, NOON + late_ms) == DueRun((NOON,), NOON + HOUR)
 
 
-def test_skip_leaves_out_what_is_later_than_a_tenth_of_the_period_or_a_minute() -> None:
+def test_catch_up_skip_drops_a_run_later_than_a_tenth_of_the_period_or_a_minute() -> None:
     assert step(catching_up(HOURLY, "skip"), NOON, NOON + 60_001).slots == ()
     minutely = catching_up(replace(HOURLY, every_ms=60_000), "skip")
     assert step(minutely, NOON, NOON + 6_000).slots == (NOON,)
     assert step(minutely, NOON, NOON + 6_001).slots == ()
 
 
-def test_skip_still_runs_the_slot_that_has_just_come_after_missed_ones() -> None:
+def test_catch_up_skip_still_fires_the_current_run_after_missed_ones() -> None:
     assert step(catching_up(HOURLY, "skip"), NOON, NOON + 3 * HOUR + 500).slots == (NOON + 3 * HOUR,)
 
 
-def test_skip_does_not_starve_a_short_period_under_a_slow_beat() -> None:
+def test_catch_up_skip_still_fires_when_polling_is_slower_than_the_period() -> None:
     quick = catching_up(replace(HOURLY, every_ms=100), "skip")
     assert step(quick, NOON, NOON + 1_050) == DueRun((NOON + 1_000,), NOON + 1_100)
 
 
-def test_max_runs_leaves_no_more_than_are_left() -> None:
+def test_catch_up_is_limited_by_the_remaining_max_runs() -> None:
     three = replace(catching_up(HOURLY, "all", 9), max_runs=3)
     now = NOON + 4 * HOUR
     assert step(three, NOON, now, runs=1).slots == (NOON, NOON + HOUR)
     assert step(three, NOON, now, runs=3).slots == ()
 
 
-def test_nothing_lies_before_start_or_after_end() -> None:
+def test_no_run_is_scheduled_before_start_or_after_end() -> None:
     table = schedule_times("n", replace(HOURLY, anchor_ms=5, start_ms=NOON, end_ms=NOON + 2 * HOUR), 0)
     assert table.next_slot(0) == NOON + 5
     assert table.next_slot(NOON + HOUR + 5) is None
@@ -75,12 +75,12 @@ def test_nothing_lies_before_start_or_after_end() -> None:
     assert step(ended, NOON, NOON + 9 * HOUR) == DueRun((NOON, NOON + HOUR, NOON + 2 * HOUR), None)
 
 
-def test_a_slot_is_due_whose_score_was_moved_before_it() -> None:
+def test_run_fires_early_if_its_due_time_was_moved_earlier() -> None:
     assert step(HOURLY, NOON, NOON - 2 * HOUR, due=NOON - 3 * HOUR) == DueRun((NOON,), NOON + HOUR)
     assert step(catching_up(LINE, "skip"), NOON, NOON - HOUR, due=NOON - HOUR) == DueRun((NOON,), NOON + HOUR)
 
 
-def test_a_long_absence_of_a_quick_line_costs_few_steps() -> None:
+def test_catch_up_after_a_year_of_minutely_runs_returns_only_the_newest() -> None:
     minutely = replace(LINE, line="* * * * *")
     year = 365 * 24 * HOUR
     assert step(catching_up(minutely, "all", 3), NOON, NOON + year) == DueRun(
@@ -94,12 +94,12 @@ def test_a_long_absence_of_a_quick_line_costs_few_steps() -> None:
     slot=st.integers(0, 2**53 - 1),
     jitter=st.integers(0, 10**9),
 )
-def test_jitter_is_the_same_for_a_name_and_a_slot_and_within_its_bound(name: str, slot: int, jitter: int) -> None:
+def test_jitter_is_deterministic_and_within_its_bound(name: str, slot: int, jitter: int) -> None:
     assert 0 <= jitter_of(name, slot, jitter) <= jitter
     assert jitter_of(name, slot, jitter) == jitter_of(name, slot, jitter)
 
 
-def test_jitter_spreads_names_and_slots_and_is_written_down() -> None:
+def test_jitter_varies_by_name_and_time_and_matches_the_protocol_vector() -> None:
     assert len({jitter_of("n", NOON + n * HOUR, 10**6) for n in range(100)}) > 95
     assert len({jitter_of(f"n{n}", NOON, 10**6) for n in range(100)}) > 95
     # SHA-256 of "n", NUL, "0": protocol §9; another client computes the same.
@@ -107,14 +107,14 @@ def test_jitter_spreads_names_and_slots_and_is_written_down() -> None:
 
 
 @pytest.mark.parametrize("definition", [HOURLY, LINE])
-def test_no_occurrence_is_put_off_beyond_the_next_slot(definition: ScheduleDefinition) -> None:
+def test_jitter_never_delays_a_run_past_the_next_scheduled_time(definition: ScheduleDefinition) -> None:
     table = schedule_times("n", replace(definition, jitter_ms=HOUR), NOON)
     for n in range(50):
         slot = NOON + n * HOUR
         assert slot <= table.due_ms(slot) <= slot + HOUR
 
 
-def test_a_slot_whose_jitter_has_not_passed_waits() -> None:
+def test_run_is_not_due_until_its_jitter_has_elapsed() -> None:
     definition = catching_up(replace(HOURLY, jitter_ms=HOUR), "all", 9)
     table = schedule_times("n", definition, NOON)
     for n in range(20):
@@ -132,7 +132,7 @@ def test_a_slot_whose_jitter_has_not_passed_waits() -> None:
     jitter=st.sampled_from([0, 1, 500, 7_000]),
     seed=st.integers(0, 10**6),
 )
-def test_every_slot_runs_once_in_order_however_late_the_sweeps_are(
+def test_catch_up_all_fires_every_run_once_in_order_despite_late_polling(
     definition: ScheduleDefinition, jitter: int, seed: int
 ) -> None:
     definition = catching_up(replace(definition, jitter_ms=jitter), "all", 1_000)
@@ -152,7 +152,7 @@ def test_every_slot_runs_once_in_order_however_late_the_sweeps_are(
         expected = table.next_slot(each)
 
 
-def test_two_hundred_slots_of_half_a_second_stay_exact() -> None:
+def test_half_second_period_does_not_drift_over_200_runs() -> None:
     definition, random = catching_up(replace(HOURLY, every_ms=500), "all", 1_000), Random(7)
     slot, now, seen = NOON, NOON, []
     while len(seen) < 200:

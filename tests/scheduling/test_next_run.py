@@ -79,14 +79,14 @@ def following(line: str, tz: str, after_ms: int, count: int) -> list[int]:
 
 
 @pytest.mark.parametrize(("tz", "line", "day", "expected"), TABLE)
-def test_the_days_on_which_clocks_change(tz: str, line: str, day: str, expected: list[str]) -> None:
+def test_cron_run_times_are_correct_across_dst_changes(tz: str, line: str, day: str, expected: list[str]) -> None:
     midnight = datetime.fromisoformat(day).replace(tzinfo=ZoneInfo(tz))
     slots = following(line, tz, ms(midnight) - 1, len(expected))
     assert [utc_datetime(slot).astimezone(ZoneInfo(tz)).isoformat(timespec="minutes")[8:] for slot in slots] == expected
 
 
 @pytest.mark.parametrize("minutes", [0, 20, 59])
-def test_a_fixed_time_that_has_run_in_the_first_pass_does_not_run_in_the_second(minutes: int) -> None:
+def test_fixed_time_does_not_run_twice_in_a_repeated_dst_hour(minutes: int) -> None:
     second_pass = datetime(2026, 10, 25, 1, minutes, tzinfo=UTC)  # 02:00 to 02:59 again
     (slot,) = following("30 2 * * *", BERLIN, ms(second_pass), 1)
     assert utc_datetime(slot) == datetime(2026, 10, 26, 1, 30, tzinfo=UTC)
@@ -127,7 +127,7 @@ def real_minutes(line: str, tz: str, first: datetime, minutes: int) -> list[date
 )
 @example(tz=LORD_HOWE, change=CHANGES[4], minute="*/7", hour="2", days="* * *", ahead=200)
 @example(tz="America/Havana", change=CHANGES[2], minute="*/20", hour="1-3", days="* * SUN", ahead=180)
-def test_a_wildcard_line_runs_at_every_real_minute_that_it_names(
+def test_wildcard_cron_runs_at_every_matching_minute_across_dst_changes(
     tz: str, change: datetime, minute: str, hour: str, days: str, ahead: int
 ) -> None:
     line, first = f"{minute} {hour} {days}", change - timedelta(minutes=ahead)
@@ -141,7 +141,7 @@ def test_a_wildcard_line_runs_at_every_real_minute_that_it_names(
     line=st.builds(lambda *parts: " ".join(parts), *map(st.sampled_from, (MINUTES, HOURS, DAYS))),
     after=st.integers(1_700_000_000_000, 1_900_000_000_000),
 )
-def test_slots_rise_lie_after_and_do_not_depend_on_where_one_looks_from(tz: str, line: str, after: int) -> None:
+def test_next_runs_increase_and_do_not_depend_on_the_search_start(tz: str, line: str, after: int) -> None:
     slots = following(line, tz, after, 6)
     assert all(one < other for one, other in pairwise([after, *slots]))
     cron = CronSlots(line, zone(tz))
@@ -152,14 +152,14 @@ def test_slots_rise_lie_after_and_do_not_depend_on_where_one_looks_from(tz: str,
 
 @settings(max_examples=60, deadline=None)
 @given(every=st.integers(1, 10**10), base=st.integers(0, 10**13), after=st.integers(0, 10**13))
-def test_a_grid_does_not_drift(every: int, base: int, after: int) -> None:
+def test_periodic_run_times_stay_aligned_to_their_base(every: int, base: int, after: int) -> None:
     slot = PeriodSlots(every, base).after(after)
     assert after < slot <= after + every
     assert (slot - base) % every == 0
 
 
 @pytest.mark.parametrize("name", ["../../etc/passwd", ""])
-def test_what_resembles_no_zone_is_refused_without_a_guess(name: str) -> None:
+def test_unrecognizable_time_zone_is_rejected_without_a_suggestion(name: str) -> None:
     with pytest.raises(InvalidInputError, match="no IANA time zone: name the largest city"):
         zone(name)
 
@@ -171,11 +171,11 @@ def test_what_resembles_no_zone_is_refused_without_a_guess(name: str) -> None:
         *(("europe/berlin", "Europe/Berlin"), ("right/UTC", "UTC")),
     ],
 )
-def test_an_unknown_zone_is_refused_with_the_nearest(name: str, nearest: str) -> None:
+def test_misspelled_time_zone_is_rejected_with_the_nearest_name(name: str, nearest: str) -> None:
     with pytest.raises(InvalidInputError, match=f"no IANA time zone; nearest: .*{nearest}"):
         zone(name)
 
 
-def test_what_never_comes_again_has_no_slot() -> None:
+def test_next_run_after_the_maximum_timestamp_is_none() -> None:
     assert CronSlots("0 0 29 2 *", UTC).after(2**53 - 1) is None
     assert CronSlots("*/5 * * * *", zone(BERLIN)).after(2**53 - 1) is None

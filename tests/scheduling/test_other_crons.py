@@ -24,7 +24,7 @@ from support.subprocesses import cli
         ("0 18 L * ? *", "0 18 L * *"),
     ],
 )
-def test_the_error_gives_the_line_for_one_of_eventbridge(theirs: str, ours: str) -> None:
+def test_eventbridge_expression_error_suggests_the_equivalent_cron_line(theirs: str, ours: str) -> None:
     with pytest.raises(InvalidInputError, match="EventBridge") as refusal:
         Cron(theirs)
     advice = re.search("write '(.*)'", str(refusal.value))
@@ -44,13 +44,15 @@ def test_the_error_gives_the_line_for_one_of_eventbridge(theirs: str, ours: str)
         ("0 9 1-7 * *", ""),
     ],
 )
-def test_a_doubtful_line_is_taken_with_a_warning(line: str, warning: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_ambiguous_cron_line_is_accepted_with_a_warning(
+    line: str, warning: str, caplog: pytest.LogCaptureFixture
+) -> None:
     parse_new_cron.cache_clear()
     parse_new_cron(line)
     assert [warning in each for each in caplog.messages] == [True] * bool(warning)
 
 
 @pytest.mark.slow
-def test_the_terminal_shows_the_warning() -> None:
+def test_cron_command_prints_the_ambiguity_warning() -> None:
     done = cli("cron", "0 0 9 1-7 * MON")
     assert (done.returncode, "mon#1" in done.stderr) == (0, True)

@@ -26,11 +26,11 @@ MONDAY = datetime(2090, 3, 13, 9, 0, 0, 500, tzinfo=ZoneInfo("Europe/Berlin"))
         ("FREQ=DAILY;UNTIL=99991231T235959", "03-13 09, 03-14 09, 03-15 09"),
     ],
 )
-def test_a_rule_runs_from_start_by_the_wall_clock(rule: str, runs: str) -> None:
+def test_rrule_runs_from_start_in_local_wall_clock_time(rule: str, runs: str) -> None:
     assert ", ".join(f"{at:%m-%d %H}" for at in Cron(rule, start=MONDAY, tz="Europe/Berlin").preview(3)) == runs
 
 
-def test_the_next_slot_is_found_without_walking_from_the_start() -> None:
+def test_next_rrule_run_is_found_without_iterating_from_the_start() -> None:
     rule = Cron("FREQ=SECONDLY;INTERVAL=7", start=datetime(1970, 1, 1, tzinfo=UTC))
     assert Timetable.of(rule.timing.definition).after(7 * 10**12) == 7 * 10**12 + 7_000
 
@@ -54,6 +54,6 @@ def test_the_next_slot_is_found_without_walking_from_the_start() -> None:
         ("FREQ=BIWEEKLY", "one of YEARLY"),
     ],
 )
-def test_a_wrong_rule_is_refused(rule: str, message: str) -> None:
+def test_invalid_rrule_is_rejected(rule: str, message: str) -> None:
     with pytest.raises(InvalidInputError, match=message):
         Cron(rule)

@@ -12,7 +12,7 @@ from echomq import InvalidInputError
 from echomq.scheduling.time_zones import zone_name
 
 
-def test_a_zone_object_stands_for_its_name() -> None:
+def test_zone_name_accepts_zoneinfo_pytz_and_utc_objects() -> None:
     assert zone_name(ZoneInfo("Asia/Tokyo")) == zone_name(pytz.timezone("Asia/Tokyo")) == "Asia/Tokyo"
     assert zone_name(UTC) == zone_name(pytz.utc) == "UTC"
 
@@ -38,6 +38,6 @@ def test_a_zone_object_stands_for_its_name() -> None:
         (" Europe/Berlin ", "nearest: Europe/Berlin$"),
     ],
 )
-def test_what_is_offered_has_the_time_that_was_meant(given: object, offered: str) -> None:
+def test_invalid_time_zone_error_suggests_the_intended_iana_name(given: object, offered: str) -> None:
     with pytest.raises(InvalidInputError, match=offered):
         zone_name(given)

@@ -26,11 +26,11 @@ from echomq.scheduling.timetable import Timetable, describe, is_readable
         (Timetable(every_ms=10, base_ms=3), Timetable(every_ms=10, base_ms=4), False),
     ],
 )
-def test_times_are_compared_by_what_they_name(one: Timetable, other: Timetable, same: bool) -> None:
+def test_same_times_compares_run_times_regardless_of_spelling(one: Timetable, other: Timetable, same: bool) -> None:
     assert one.same_times(other) is other.same_times(one) is same
 
 
-def test_a_stored_line_keeps_its_meaning() -> None:
+def test_stored_cron_line_with_legacy_steps_keeps_its_run_times() -> None:
     sunday_ms = int(datetime(2027, 1, 3, tzinfo=UTC).timestamp()) * 1_000
     assert Timetable("*/90 0 * * 1/2", "UTC").is_slot(sunday_ms)
 
@@ -38,7 +38,7 @@ def test_a_stored_line_keeps_its_meaning() -> None:
 @pytest.mark.parametrize(
     ("line", "exclude"), [("soon", ""), ("FREQ=", ""), ("0 0 * * *", "2027-02-30"), ("@daily", "x")]
 )
-def test_a_damaged_record_is_called_unreadable(line: str, exclude: str) -> None:
+def test_corrupt_schedule_definition_is_described_as_unreadable(line: str, exclude: str) -> None:
     definition = ScheduleDefinition(b"", line=line, exclude=exclude)
     assert not is_readable(definition)
     assert describe(definition).startswith("Unreadable")
@@ -57,5 +57,5 @@ def test_a_damaged_record_is_called_unreadable(line: str, exclude: str) -> None:
         ),
     ],
 )
-def test_a_schedule_is_said_in_words(schedule: Cron | Every, text: str) -> None:
+def test_schedule_text_describes_the_schedule_in_english(schedule: Cron | Every, text: str) -> None:
     assert schedule.text == text

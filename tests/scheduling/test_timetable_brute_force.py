@@ -225,7 +225,7 @@ def compare_one(rng: Random, clock: ObservedClock) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ZONES)
-def test_every_slot_is_found_and_no_other(name: str) -> None:
+def test_random_schedules_match_a_brute_force_enumeration(name: str) -> None:
     rng = Random(name + os.environ.get("ECHOMQ_TEST_SEED", ""))
     clock = ObservedClock(ZoneInfo(name), ODD_YEARS.get(name) or rng.randint(2024, 2039))
     compared = 0
@@ -234,7 +234,7 @@ def test_every_slot_is_found_and_no_other(name: str) -> None:
 
 
 @pytest.mark.parametrize("exclude", [None, "* * * * 0,6", "* 0-21 * * *"])
-def test_the_slot_before_is_the_one_that_a_walk_finds_for_any_period(exclude: str | None) -> None:
+def test_before_returns_the_previous_run_for_any_period(exclude: str | None) -> None:
     rng = Random(f"{exclude}{os.environ.get('ECHOMQ_TEST_SEED', '')}")
     for _ in range(30):
         every_ms, at_ms = rng.randint(1, 2 ** rng.randint(8, 30)) + 60_000, rng.randrange(10**12, 2 * 10**12)

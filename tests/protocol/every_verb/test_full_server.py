@@ -52,7 +52,7 @@ def admissions(scene: Scene) -> dict[str, Call[Any]]:
 
 
 @pytest.mark.parametrize("verb", ["enqueue", "enqueue_many", "enqueue_in", "register", "upsert", "fire"])
-def test_admission_is_refused_and_writes_nothing(full: Scene, verb: str) -> None:
+def test_full_server_refuses_new_jobs_and_schedules_without_writing(full: Scene, verb: str) -> None:
     call = admissions(full)[verb]
     if verb == "fire":
         first = int(str(call.args[1]))
@@ -65,7 +65,7 @@ def test_admission_is_refused_and_writes_nothing(full: Scene, verb: str) -> None
     assert "maxmemory" in str(refusal)
 
 
-def test_what_settles_moves_or_frees_still_works(full: Scene) -> None:
+def test_full_server_still_claims_completes_retries_and_moves_jobs(full: Scene) -> None:
     q = full.queue
     ids = held(full, 9)
     back, waiting, scheduled = full.minter.mint_many(3)
@@ -103,7 +103,7 @@ def test_what_settles_moves_or_frees_still_works(full: Scene) -> None:
     full.execute("CONFIG", "SET", "maxmemory", 0)
 
 
-def test_a_server_that_has_room_again_admits_again(full: Scene) -> None:
+def test_enqueue_succeeds_again_after_memory_is_available(full: Scene) -> None:
     call = jobs.enqueue(full.queue, full.mint(), b"p")
     fill_up(full)
     assert isinstance(full.outcome(call), ServerFullError)

@@ -50,7 +50,7 @@ ADMITS: dict[str, Callable[[Scene, str], Call[Any]]] = {
 
 
 @pytest.mark.parametrize("verb", ADMITS)
-def test_what_adds_is_refused_and_writes_nothing(scene: Scene, verb: str) -> None:
+def test_full_server_refuses_calls_that_add_data_without_writing(scene: Scene, verb: str) -> None:
     (held,) = claimed(scene, 1)
     call = ADMITS[verb](scene, held)
     fill_up(scene)
@@ -67,7 +67,7 @@ def claimed(scene: Scene, count: int, group: str | None = None) -> list[str]:
     return ids
 
 
-def test_everything_else_works(scene: Scene) -> None:
+def test_full_server_allows_lane_flow_and_admin_calls_that_add_no_jobs(scene: Scene) -> None:
     q = scene.queue
     of_a = claimed(scene, 3, A)
     held = claimed(scene, 4)

@@ -45,7 +45,7 @@ BREACHES = {
 
 @pytest.mark.leaves_unsound
 @pytest.mark.parametrize("breach", BREACHES)
-def test_a_breach_is_found_and_named(scene: Scene, breach: str) -> None:
+def test_checker_reports_each_kind_of_violation(scene: Scene, breach: str) -> None:
     job, lane, held, late = scene.minter.mint_many(4)
     scene.into_lane(A, held)
     scene.run(jobs.claim(scene.queue))
@@ -64,7 +64,7 @@ def test_a_breach_is_found_and_named(scene: Scene, breach: str) -> None:
 
 
 @pytest.mark.leaves_unsound
-def test_a_lane_that_waits_for_a_job_that_it_lacks_is_a_breach(scene: Scene) -> None:
+def test_checker_reports_a_lane_waiting_for_a_job_it_does_not_contain(scene: Scene) -> None:
     job_id = scene.mint()
     scene.run(lanes.pause_for(scene.queue, A, 60_000))
     scene.execute("HSET", scene.keys.lanes_rules, f"{A}:pause", f"{job_id} 5 retry")
@@ -73,20 +73,20 @@ def test_a_lane_that_waits_for_a_job_that_it_lacks_is_a_breach(scene: Scene) -> 
 
 
 @pytest.mark.leaves_unsound
-def test_a_held_parent_lies_in_no_place_and_is_no_breach(scene: Scene) -> None:
+def test_checker_accepts_a_waiting_parent_that_is_in_no_state_set(scene: Scene) -> None:
     job_id = scene.mint()
     scene.execute("HSET", scene.keys.job(job_id), "state", "awaiting_children", "attempts", 0, "payload", "p")
     assert check_queue_invariants(scene.runner.client, scene.queue) == []
 
 
-def test_a_queue_is_found_by_any_of_its_keys(scene: Scene) -> None:
+def test_queues_on_finds_a_queue_that_has_only_a_meta_key(scene: Scene) -> None:
     assert queues_on(scene.runner.client) == set()
     scene.execute("HSET", scene.keys.meta, "paused", 1)
     assert queues_on(scene.runner.client) == {scene.queue}
 
 
 @pytest.mark.parametrize("name", ["a*", "[ab]", "a?", "\\", "ä", "a:b"])
-def test_a_queue_is_found_whatever_its_name(scene: Scene, name: str) -> None:
+def test_checker_handles_queue_names_with_special_characters(scene: Scene, name: str) -> None:
     other = Scene(scene.runner, name)
     other.run(jobs.enqueue(name, other.mint(), b"p"))
     assert name in queues_on(scene.runner.client)

@@ -80,7 +80,7 @@ def work_off(scene: Scene, expected_jobs: ExpectedJobs) -> None:
 
 @pytest.mark.slow
 @pytest.mark.deadline(120 if not THOROUGH else 86_400)
-def test_a_crowd_of_clients_loses_nothing(server: Server, queue: str) -> None:
+def test_concurrent_clients_running_random_verbs_lose_no_jobs(server: Server, queue: str) -> None:
     steps, verbs = 0, Counter[str]()
     for number in range(ROUNDS):
         with ExitStack() as stack:

@@ -28,7 +28,7 @@ def retried_by_an_original(scene: Scene) -> str:
     return job_id
 
 
-def test_an_active_job_is_not_promoted_into_a_second_one(scene: Scene) -> None:
+def test_promote_does_not_requeue_an_active_job_that_is_also_scheduled(scene: Scene) -> None:
     job_id = retried_by_an_original(scene)
     scene.execute("HSET", scene.keys.job(job_id), "state", "pending")
     assert claimed(scene, 9) == [(job_id, 2)]
@@ -38,7 +38,7 @@ def test_an_active_job_is_not_promoted_into_a_second_one(scene: Scene) -> None:
     assert scene.run(jobs.complete(scene.queue, job_id, 2)) is Completion.RETIRED
 
 
-def test_a_job_that_is_to_run_later_is_not_run_before(scene: Scene) -> None:
+def test_scheduled_job_that_is_also_in_pending_is_not_claimed_early(scene: Scene) -> None:
     job_id = retried_by_an_original(scene)
     assert claimed(scene, 9) == []
     assert scene.places(job_id) == ["schedule"]
@@ -48,7 +48,7 @@ def test_a_job_that_is_to_run_later_is_not_run_before(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("n", [1, 9])
-def test_a_job_that_lies_in_its_lane_and_flat_is_given_out_once(scene: Scene, n: int) -> None:
+def test_job_in_both_its_lane_and_pending_is_claimed_once(scene: Scene, n: int) -> None:
     job_id = scene.mint()
     scene.run(lanes.enqueue(scene.queue, job_id, b"p", A))
     scene.execute("ZADD", scene.keys.pending, 0, job_id)
@@ -60,7 +60,7 @@ def test_a_job_that_lies_in_its_lane_and_flat_is_given_out_once(scene: Scene, n:
 
 
 @pytest.mark.parametrize(("place", "make"), [("dead", dead), ("schedule", later), ("active", make_active)])
-def test_a_stray_is_dropped_by_a_claim_and_those_behind_it_are_claimed(
+def test_claim_drops_a_misplaced_id_and_takes_the_following_jobs(
     scene: Scene, place: str, make: Callable[[Scene], str]
 ) -> None:
     job_id = make(scene)
@@ -71,7 +71,7 @@ def test_a_stray_is_dropped_by_a_claim_and_those_behind_it_are_claimed(
 
 
 @pytest.mark.parametrize(("place", "make"), [("dead", dead), ("active", make_active)])
-def test_a_stray_is_dropped_by_a_promote_and_those_behind_it_are_promoted(
+def test_promote_drops_a_misplaced_id_and_moves_the_following_jobs(
     scene: Scene, runner: Runner, place: str, make: Callable[[Scene], str]
 ) -> None:
     job_id = make(scene)
@@ -84,7 +84,7 @@ def test_a_stray_is_dropped_by_a_promote_and_those_behind_it_are_promoted(
     assert runner.execute("LLEN", scene.keys.wake) == 1
 
 
-def test_what_its_row_alone_puts_elsewhere_is_no_stray(scene: Scene) -> None:
+def test_pending_job_with_only_a_wrong_state_field_is_still_claimed(scene: Scene) -> None:
     (job_id,) = enqueue(scene)
     for number, state in enumerate(("scheduled", "dead", "active"), 1):
         scene.execute("HSET", scene.keys.job(job_id), "state", state)
@@ -92,7 +92,7 @@ def test_what_its_row_alone_puts_elsewhere_is_no_stray(scene: Scene) -> None:
         scene.run(jobs.release(scene.queue, job_id, number))
 
 
-def test_a_set_of_another_type_makes_nothing_a_stray(scene: Scene) -> None:
+def test_pending_job_marked_scheduled_is_claimed_if_the_schedule_key_has_the_wrong_type(scene: Scene) -> None:
     (job_id,) = enqueue(scene)
     scene.execute("HSET", scene.keys.job(job_id), "state", "scheduled")
     scene.execute("HSET", scene.keys.schedule, "a", "b")

@@ -12,11 +12,11 @@ from support.lua_files import SCRIPTS
 from support.servers import Server
 
 
-def test_no_script_asks_for_keys_of_other_slots() -> None:
+def test_no_script_sets_allow_cross_slot_keys() -> None:
     assert [name for name, path in SCRIPTS.items() if "allow-cross-slot-keys" in path.read_text("utf-8")] == []
 
 
-def test_no_verb_even_tries_another_key_or_command(start_server: Callable[..., Server]) -> None:
+def test_verbs_use_only_their_queue_keys_and_no_admin_commands(start_server: Callable[..., Server]) -> None:
     server = start_server()
     with server.client() as root, server.client() as client:
         root.execute("ACL", "SETUSER", "app", *NO_ADMIN, "resetkeys", "~emq:{q}:*")

@@ -79,7 +79,7 @@ def pumping(server: Server, queue: str) -> Iterator[list[Pump]]:
 
 
 @pytest.mark.chaos
-def test_eight_pumps_one_of_them_frozen_fire_each_slot_once(server: Server, scene: Scene) -> None:
+def test_each_schedule_run_fires_once_with_eight_pumps_and_one_frozen(server: Server, scene: Scene) -> None:
     every_ms = 60
     with pumping(server, scene.queue) as pumps:
         first = scene.now_ms() + 50
@@ -159,7 +159,7 @@ def where(scene: Scene, ids: set[str]) -> dict[str, set[str]]:
 
 @pytest.mark.chaos
 @pytest.mark.deadline(120)
-def test_503_due_jobs_are_promoted_once_wherever_the_client_is_killed(server: Server, scene: Scene) -> None:
+def test_due_jobs_are_promoted_once_when_the_client_is_killed_mid_request(server: Server, scene: Scene) -> None:
     ids = scene.minter.mint_many(503)
     pipelined = packed(jobs.promote(scene.queue, batch=500), jobs.promote(scene.queue, batch=500))
     one = len(packed(jobs.promote(scene.queue, batch=500)))
@@ -190,7 +190,7 @@ def test_503_due_jobs_are_promoted_once_wherever_the_client_is_killed(server: Se
 
 
 @pytest.mark.chaos
-def test_a_killed_client_leaves_a_claim_whole_or_unmade(server: Server, scene: Scene) -> None:
+def test_claim_is_atomic_when_the_client_is_killed_mid_request(server: Server, scene: Scene) -> None:
     ids = scene.minter.mint_many(7)
     claim = packed(jobs.claim_many(scene.queue, 5))
     scene.run(jobs.enqueue_many(scene.queue, [(i, b"p") for i in ids]))
@@ -208,7 +208,7 @@ def test_a_killed_client_leaves_a_claim_whole_or_unmade(server: Server, scene: S
 
 @pytest.mark.chaos
 @pytest.mark.deadline(120)
-def test_workers_that_forget_lapse_and_fail_complete_every_job_once(server: Server, scene: Scene) -> None:
+def test_every_job_completes_once_despite_expired_leases_and_retries(server: Server, scene: Scene) -> None:
     ids = scene.minter.mint_many(400)
     q = scene.queue
     groups = ["LAN00000000001", "LAN00000000002"]

@@ -43,7 +43,7 @@ ELSEWHERE = {
 @pytest.mark.slow
 @pytest.mark.deadline(180)
 @pytest.mark.parametrize("verb", ALONE)
-def test_a_verb_that_fails_has_written_nothing(scene: Scene, verb: str) -> None:
+def test_verb_that_fails_on_a_wrong_type_key_writes_nothing(scene: Scene, verb: str) -> None:
     call = ALONE[verb](scene)
     sound = kept(scene)
     assert not isinstance(scene.runner.reply(call), ReplyError)
@@ -68,7 +68,7 @@ def renamed(words: tuple[Arg, ...], scene: Scene, other: Scene) -> tuple[Arg, ..
 
 
 @pytest.mark.parametrize("verb", [*ALONE, *FLOWS])
-def test_a_script_writes_to_no_other_queue_than_that_of_its_first_key(scene: Scene, other: Scene, verb: str) -> None:
+def test_script_writes_only_to_the_queue_of_its_first_key(scene: Scene, other: Scene, verb: str) -> None:
     call = {**ALONE, **FLOWS}[verb](scene)
     sound = kept(scene)
     first, *rest = call.keys
@@ -83,7 +83,7 @@ def test_a_script_writes_to_no_other_queue_than_that_of_its_first_key(scene: Sce
         assert kept(other) == before
 
 
-def test_every_script_that_writes_is_among_the_calls(scene: Scene) -> None:
+def test_verb_table_covers_every_script_that_writes(scene: Scene) -> None:
     called: set[str] = set()
     for build in (*ALONE.values(), *FLOWS.values()):
         put_back(scene, {})
@@ -93,7 +93,7 @@ def test_every_script_that_writes_is_among_the_calls(scene: Scene) -> None:
     assert {name for name in writing - called - ELSEWHERE if not name.startswith("flow_")} == set()
 
 
-def test_no_script_takes_a_later_key_as_it_is_given(scene: Scene) -> None:
+def test_scripts_read_only_their_first_declared_key(scene: Scene) -> None:
     text = {name: script(name).source for name in SCRIPTS}
     later = {name for name, source in text.items() if re.search(r"KEYS\[[^1]|KEYS\[1\d|\(KEYS\)", source)}
     # The first only asks whether the key exists, the second belongs to no queue.

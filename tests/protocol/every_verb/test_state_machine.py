@@ -137,7 +137,7 @@ def drive(machine: type[ModelMachine], turn: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.deadline(600 if not THOROUGH else 86_400)
-def test_every_verb_does_what_the_model_says(server: Server) -> None:
+def test_random_verb_sequences_match_the_python_model(server: Server) -> None:
     ModelMachine.steps, ModelMachine.verbs = 0, {}
     with server.client() as root, server.client() as client:
         # Whatever a verb touches, it is a key of the two queues: the server sees to that.

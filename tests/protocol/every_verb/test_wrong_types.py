@@ -132,14 +132,14 @@ def test_no_job_is_lost_when_a_key_holds_another_type(scene: Scene, verb: str) -
 
 
 @pytest.mark.parametrize("period", ["1e30", "x", "-1", "0.5", "inf"])
-def test_a_rate_without_a_period_is_no_rate(scene: Scene, period: str) -> None:
+def test_rate_limit_with_an_invalid_period_is_ignored(scene: Scene, period: str) -> None:
     ids = scene.minter.mint_many(3)
     scene.run(jobs.enqueue_many(scene.queue, [(i, b"p") for i in ids]))
     scene.execute("HSET", scene.keys.meta, "max", "1", "period_ms", period)
     assert [job.id for job in scene.run(jobs.claim_many(scene.queue, 3)).jobs] == ids
 
 
-def test_a_spent_budget_that_is_no_number_is_opened_anew(scene: Scene) -> None:
+def test_non_numeric_rate_limit_counter_is_reset(scene: Scene) -> None:
     ids = scene.minter.mint_many(3)
     scene.run(jobs.enqueue_many(scene.queue, [(i, b"p") for i in ids]))
     scene.execute("HSET", scene.keys.meta, "max", "2", "period_ms", "60000")
@@ -150,7 +150,7 @@ def test_a_spent_budget_that_is_no_number_is_opened_anew(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("key", ["schedule", "repeat", "cron"])
-def test_a_claim_gives_out_what_it_took_whatever_lies_where_next_runs_are(scene: Scene, key: str) -> None:
+def test_claim_returns_jobs_when_a_schedule_key_has_the_wrong_type(scene: Scene, key: str) -> None:
     flat, grouped = scene.minter.mint_many(2)
     scene.run(jobs.enqueue(scene.queue, flat, b"p"))
     scene.run(lanes.enqueue(scene.queue, grouped, b"p", LANE))
@@ -162,7 +162,7 @@ def test_a_claim_gives_out_what_it_took_whatever_lies_where_next_runs_are(scene:
 
 
 @pytest.mark.parametrize("key", ["paused", "glimit", "gactive"])
-def test_a_due_job_stays_where_it_is_when_the_counts_of_its_lane_have_the_wrong_type(scene: Scene, key: str) -> None:
+def test_due_job_stays_scheduled_when_a_lane_key_has_the_wrong_type(scene: Scene, key: str) -> None:
     (due,) = scene.minter.mint_many(1)
     scene.run(admission.admit(scene.queue, due, b"p", group=LANE, at_ms=1))
     scene.execute("SET", scene.keys.base + key, "abc")
@@ -170,7 +170,7 @@ def test_a_due_job_stays_where_it_is_when_the_counts_of_its_lane_have_the_wrong_
     assert scene.score("schedule", due) == 1
 
 
-def test_a_job_with_half_a_parent_leaves_no_signal_and_says_so(scene: Scene) -> None:
+def test_job_with_parent_queue_but_no_parent_completes_without_a_parent_notice(scene: Scene) -> None:
     job_id = scene.mint()
     scene.run(jobs.enqueue(scene.queue, job_id, b"p"))
     scene.run(jobs.claim(scene.queue))

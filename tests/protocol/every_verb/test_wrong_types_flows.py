@@ -262,7 +262,9 @@ def check(scene: Scene, family: Family, call: Call[Any]) -> list[str]:
 @pytest.mark.deadline(120)
 @pytest.mark.parametrize("on_death", OnDeath)
 @pytest.mark.parametrize("verb", sorted({*ONE, *BULK} - KILLS))
-def test_what_fails_has_written_nothing_and_the_next_time_does_it(scene: Scene, verb: str, on_death: OnDeath) -> None:
+def test_failed_verb_writes_nothing_and_succeeds_after_the_key_is_repaired(
+    scene: Scene, verb: str, on_death: OnDeath
+) -> None:
     theirs = family(scene, on_death)
     call = {**ONE, **BULK}[verb](scene, theirs)
     assert check(scene, theirs, call) == []
@@ -270,7 +272,7 @@ def test_what_fails_has_written_nothing_and_the_next_time_does_it(scene: Scene, 
 
 @pytest.mark.deadline(120)
 @pytest.mark.parametrize("verb", sorted(KILLS))
-def test_an_add_that_fails_has_written_nothing(scene: Scene, verb: str) -> None:
+def test_failed_flow_add_writes_nothing(scene: Scene, verb: str) -> None:
     theirs = family(scene)
     assert check(scene, theirs, ONE[verb](scene, theirs)) == []
 
@@ -287,7 +289,7 @@ ABOVE = [("parent", verb) for verb in sorted(OF_THE_CHILD)] + [
 @pytest.mark.slow
 @pytest.mark.deadline(120)
 @pytest.mark.parametrize(("level", "verb"), ABOVE)
-def test_what_cannot_leave_the_queue_has_done_nothing(scene: Scene, verb: str, level: str) -> None:
+def test_failed_verb_writes_nothing_when_an_ancestor_is_in_another_queue(scene: Scene, verb: str, level: str) -> None:
     theirs = family(scene, level=level)
     call = {**ONE, **BULK}[verb](scene, theirs)
     assert check(scene, theirs, call) == []
@@ -295,7 +297,9 @@ def test_what_cannot_leave_the_queue_has_done_nothing(scene: Scene, verb: str, l
 
 @pytest.mark.parametrize("verb", BULK)
 @pytest.mark.parametrize("name", ["dependencies", "failed", "processed", "unsuccessful"])
-def test_a_job_that_is_passed_by_harms_no_other(scene: Scene, verb: str, name: str) -> None:
+def test_bulk_verb_skips_a_child_with_a_corrupt_parent_and_handles_other_jobs(
+    scene: Scene, verb: str, name: str
+) -> None:
     theirs = family(scene)
     call = BULK[verb](scene, theirs)
     row, place = scene.row(theirs.child), scene.places(theirs.child)
@@ -312,7 +316,7 @@ def test_a_job_that_is_passed_by_harms_no_other(scene: Scene, verb: str, name: s
 
 
 @pytest.mark.slow
-def test_a_thousand_that_cannot_be_told_hide_nothing_behind_them_from_a_drain(scene: Scene) -> None:
+def test_drain_gets_past_900_children_whose_parent_key_is_corrupt(scene: Scene) -> None:
     children = tuple(Node(scene.queue, scene.mint(), b"c", on_death=OnDeath.IGNORE) for _ in range(900))
     stuck = Node(scene.queue, scene.mint(), b"p", children)
     released = Node(scene.queue, scene.mint(), b"p", (Node(scene.queue, scene.mint(), b"c", on_death=OnDeath.IGNORE),))
@@ -327,7 +331,7 @@ def test_a_thousand_that_cannot_be_told_hide_nothing_behind_them_from_a_drain(sc
     assert scene.dump().keys() <= {scene.keys.wake.encode()}
 
 
-def test_a_parent_that_is_released_before_those_that_stay_is_drained_too(scene: Scene) -> None:
+def test_drain_also_removes_a_released_parent_that_sorts_before_skipped_jobs(scene: Scene) -> None:
     early, late = scene.minter.mint_many(2)
     stays = Node(scene.queue, scene.mint(), b"c")
     stuck = Node(scene.queue, late, b"p", (stays,))
@@ -339,7 +343,7 @@ def test_a_parent_that_is_released_before_those_that_stay_is_drained_too(scene: 
     assert set(scene.snapshot().places["pending"]) == {stays.id}
 
 
-def test_what_cannot_be_purged_keeps_no_younger_one_from_its_place(scene: Scene) -> None:
+def test_retention_skips_an_unpurgeable_dead_job_and_keeps_the_newest(scene: Scene) -> None:
     theirs = family(scene)
     both_dead(scene, theirs)
     scene.execute("SET", f"{scene.keys.job(theirs.parent)}:processed", "abc")
@@ -353,7 +357,7 @@ def test_what_cannot_be_purged_keeps_no_younger_one_from_its_place(scene: Scene)
     assert set(scene.snapshot().places["dead"]) == {theirs.child, *rest[2:]}
 
 
-def test_an_end_that_was_refused_counts_once_it_is_told_again(scene: Scene) -> None:
+def test_refused_child_completion_succeeds_after_the_parent_key_is_repaired(scene: Scene) -> None:
     theirs = family(scene)
     key = f"{scene.keys.job(theirs.parent)}:dependencies"
     count = scene.execute("GET", key)

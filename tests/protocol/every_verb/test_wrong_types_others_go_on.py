@@ -31,7 +31,7 @@ def broken_lane(scene: Scene) -> None:
 
 @strays
 @pytest.mark.parametrize("n", [1, 9])
-def test_a_lane_that_is_none_bars_no_other_and_no_flat_work(scene: Scene, n: int) -> None:
+def test_wrong_type_lane_does_not_block_claims_of_other_jobs(scene: Scene, n: int) -> None:
     broken_lane(scene)
     mine = {*enqueue(scene, 3), in_lane(scene), in_lane(scene)}
     taken: list[str] = []
@@ -45,7 +45,7 @@ def test_a_lane_that_is_none_bars_no_other_and_no_flat_work(scene: Scene, n: int
 
 @strays
 @pytest.mark.parametrize("claim", [lanes.claim, lanes.claim_weighted])
-def test_a_lane_claim_passes_a_lane_that_is_none_and_leaves_the_ring_in_order(
+def test_lane_claim_skips_a_wrong_type_lane_and_keeps_it_on_the_ring(
     scene: Scene, claim: Callable[[str], object]
 ) -> None:
     broken_lane(scene)
@@ -57,7 +57,7 @@ def test_a_lane_claim_passes_a_lane_that_is_none_and_leaves_the_ring_in_order(
 
 
 @strays
-def test_a_weight_or_a_turn_that_cannot_be_read_is_none(scene: Scene) -> None:
+def test_claim_ignores_wrong_type_weight_and_turn_keys(scene: Scene) -> None:
     waiting = {in_lane(scene), *enqueue(scene)}
     scene.execute("SET", scene.keys.gweight, "x")
     scene.execute("RPUSH", f"{scene.keys.base}turn", "x")
@@ -79,7 +79,7 @@ def scheduled(scene: Scene, count: int) -> list[str]:
 
 @strays
 @pytest.mark.parametrize("place", [0, 700, 1_400, 1_499])
-def test_a_due_job_whose_lane_is_none_hides_none_behind_it(scene: Scene, place: int) -> None:
+def test_promote_skips_a_job_with_a_wrong_type_lane_and_moves_the_rest(scene: Scene, place: int) -> None:
     ids = scheduled(scene, 1_500)
     scene.execute("HSET", scene.keys.job(ids[place]), "group", BAD)
     scene.execute("SET", scene.keys.lane(BAD), "x")
@@ -93,7 +93,7 @@ def test_a_due_job_whose_lane_is_none_hides_none_behind_it(scene: Scene, place: 
 
 
 @strays
-def test_a_batch_is_filled_from_behind_those_that_have_to_stay(scene: Scene) -> None:
+def test_promote_fills_its_batch_with_jobs_after_the_skipped_ones(scene: Scene) -> None:
     ids = scheduled(scene, 12)
     for job_id in ids[:3]:
         scene.execute("HSET", scene.keys.job(job_id), "group", BAD)
@@ -106,7 +106,7 @@ def test_a_batch_is_filled_from_behind_those_that_have_to_stay(scene: Scene) -> 
 
 
 @strays
-def test_a_queue_with_a_lane_that_is_none_is_paused_and_resumed_and_wakes(scene: Scene) -> None:
+def test_pause_and_resume_work_and_push_wakes_despite_a_wrong_type_lane(scene: Scene) -> None:
     broken_lane(scene)
     enqueue(scene, 3)
     scene.run(admin.pause_queue(scene.queue))
@@ -118,7 +118,7 @@ def test_a_queue_with_a_lane_that_is_none_is_paused_and_resumed_and_wakes(scene:
 
 @strays
 @pytest.mark.parametrize("key", ["active", "limiter", "pending", "ring"])
-def test_a_setting_that_was_written_is_no_error(scene: Scene, key: str) -> None:
+def test_queue_settings_are_saved_despite_a_wrong_type_key(scene: Scene, key: str) -> None:
     scene.execute("SADD", scene.keys.base + key, "x")
     for call in (
         *(admin.set_ceiling(scene.queue, 3), admin.set_rate(scene.queue, 4, period_ms=60_000)),
@@ -129,7 +129,7 @@ def test_a_setting_that_was_written_is_no_error(scene: Scene, key: str) -> None:
 
 
 @pytest.mark.parametrize("period", ["0.5", "1e30", "-1", "x"])
-def test_a_period_that_another_client_has_left_fails_no_setting(scene: Scene, period: str) -> None:
+def test_set_ceiling_succeeds_despite_an_invalid_stored_rate_period(scene: Scene, period: str) -> None:
     ends = scene.now_ms() + 3_600_000
     scene.execute("HSET", scene.keys.meta, "max", "5", "period_ms", period)
     scene.execute("SET", scene.keys.limiter, "1", "PXAT", ends)
@@ -149,7 +149,7 @@ REGISTERED = (
 @strays
 @pytest.mark.parametrize("kind", [("RPUSH", "x"), ("SET", "x"), ("ZADD", "1", "x"), ("HSET", "x", "1")])
 @pytest.mark.parametrize("key", REGISTERED)
-def test_obliterate_deletes_whatever_lies_at_a_key(scene: Scene, key: str, kind: tuple[str, ...]) -> None:
+def test_obliterate_deletes_keys_of_any_type(scene: Scene, key: str, kind: tuple[str, ...]) -> None:
     full(scene)
     scene.run(admin.pause_queue(scene.queue))
     scene.execute("DEL", scene.keys.base + key)
@@ -162,7 +162,7 @@ def test_obliterate_deletes_whatever_lies_at_a_key(scene: Scene, key: str, kind:
 
 @strays
 @pytest.mark.parametrize("key", ["active", "pending", "ring", "meta", "dead"])
-def test_obliterate_needs_no_force_for_what_is_no_set(scene: Scene, key: str) -> None:
+def test_obliterate_needs_no_force_when_a_key_has_the_wrong_type(scene: Scene, key: str) -> None:
     dead(scene)
     enqueue(scene, 3)
     in_lane(scene)
@@ -173,7 +173,7 @@ def test_obliterate_needs_no_force_for_what_is_no_set(scene: Scene, key: str) ->
     assert scene.dump() == {}
 
 
-def test_a_queue_without_settings_is_not_paused(scene: Scene) -> None:
+def test_obliterate_refuses_a_queue_without_settings_as_not_paused(scene: Scene) -> None:
     enqueue(scene)
     with pytest.raises(StateError, match="not paused"):
         scene.finish(admin.obliterate(scene.queue))
@@ -183,7 +183,7 @@ def test_a_queue_without_settings_is_not_paused(scene: Scene) -> None:
 
 
 @strays
-def test_a_schedule_is_registered_when_its_registry_is_one_again(scene: Scene) -> None:
+def test_register_succeeds_after_a_wrong_type_registry_key_is_deleted(scene: Scene) -> None:
     call = repeat.register(scene.queue, "n", every_ms=1_000, template=b"t", first_run_ms=5)
     scene.execute("SET", scene.keys.repeat, "x")
     scene.refusal(call)
@@ -195,7 +195,7 @@ def test_a_schedule_is_registered_when_its_registry_is_one_again(scene: Scene) -
 # Events
 
 
-def test_a_user_without_channels_does_all_but_tell(start_server: Callable[..., Server]) -> None:
+def test_verbs_succeed_for_a_user_without_pubsub_channel_permissions(start_server: Callable[..., Server]) -> None:
     server = start_server()
     with server.client() as root, server.client() as client:
         root.execute("ACL", "SETUSER", "mute", "on", ">secret", "+@all", "~*", "resetchannels")

@@ -24,7 +24,7 @@ JOB_ID = "JOB0NgWEfAEJfs"
 
 
 @pytest.mark.parametrize("place", PLACES)
-def test_a_payload_is_replaced_wherever_the_job_lies(scene: Scene, place: str) -> None:
+def test_update_data_replaces_the_payload_in_any_state(scene: Scene, place: str) -> None:
     job_id = PLACES[place](scene)
     row, where = scene.row(job_id), scene.places(job_id)
     assert scene.run(admin.update_data(scene.queue, job_id, b"new\0\xff")) is True
@@ -43,12 +43,12 @@ def test_a_payload_is_replaced_wherever_the_job_lies(scene: Scene, place: str) -
         lambda q: admin.cancel_job(q, JOB_ID),
     ],
 )
-def test_nothing_is_made_for_a_job_that_is_gone(scene: Scene, build: Callable[[str], Call[Any]]) -> None:
+def test_admin_verbs_write_nothing_for_a_missing_job(scene: Scene, build: Callable[[str], Call[Any]]) -> None:
     assert scene.run(build(scene.queue)) in (False, None, admin.Cancellation.GONE)
     assert scene.dump() == {}
 
 
-def test_a_progress_is_kept_and_published(server: Server, scene: Scene) -> None:
+def test_update_progress_stores_and_publishes_the_value(server: Server, scene: Scene) -> None:
     job_id = make_active(scene)
     with server.client() as listener:
         listener.execute("SUBSCRIBE", scene.keys.events)
@@ -63,7 +63,7 @@ def test_a_progress_is_kept_and_published(server: Server, scene: Scene) -> None:
         assert json.loads(listener.receive()[2])["event"] == "cancelled"
 
 
-def test_logs_keep_the_last_lines(scene: Scene) -> None:
+def test_add_log_with_keep_trims_to_the_last_lines(scene: Scene) -> None:
     (job_id,) = enqueue(scene)
     assert scene.run(admin.logs(scene.queue, job_id)) == ()
     assert [scene.run(admin.add_log(scene.queue, job_id, f"{n}")) for n in range(4)] == [1, 2, 3, 4]
@@ -73,7 +73,7 @@ def test_logs_keep_the_last_lines(scene: Scene) -> None:
     assert scene.run(admin.add_log(scene.queue, job_id, "all")) == 2
 
 
-def test_logs_live_as_long_as_the_job(scene: Scene) -> None:
+def test_logs_survive_death_and_are_deleted_on_completion(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.run(admin.add_log(scene.queue, job_id, "line"))
     scene.run(jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="e"))
@@ -85,7 +85,7 @@ def test_logs_live_as_long_as_the_job(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("value", [None, 5, b"line", ["line"], "\ud800"])
-def test_a_line_or_progress_that_is_no_text(value: Any) -> None:
+def test_non_text_log_line_or_progress_is_rejected(value: Any) -> None:
     with pytest.raises(InvalidInputError, match="log line"):
         admin.add_log("q", JOB_ID, value)
     with pytest.raises(InvalidInputError, match="progress"):
@@ -93,7 +93,7 @@ def test_a_line_or_progress_that_is_no_text(value: Any) -> None:
 
 
 @pytest.mark.parametrize("keep", [0, -1, 1.5, "5", True])
-def test_a_number_of_lines_that_is_none(keep: Any) -> None:
+def test_add_log_rejects_an_invalid_keep_value(keep: Any) -> None:
     with pytest.raises(InvalidInputError, match="keep"):
         admin.add_log("q", JOB_ID, "line", keep=keep)
 
@@ -101,7 +101,7 @@ def test_a_number_of_lines_that_is_none(keep: Any) -> None:
 # Another life
 
 
-def test_a_dead_job_is_reprocessed_with_its_token(scene: Scene) -> None:
+def test_reprocess_resets_failures_and_stalls_but_keeps_attempts(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.execute("HSET", scene.keys.job(job_id), "stalled", 2, "progress", 5, "theirs", "x")
     scene.run(jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="boom"))
@@ -123,7 +123,7 @@ def test_a_dead_job_is_reprocessed_with_its_token(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("closed", [False, True])
-def test_a_grouped_job_lives_again_in_its_lane(scene: Scene, closed: bool) -> None:
+def test_reprocessed_lane_job_returns_to_its_lane(scene: Scene, closed: bool) -> None:
     job_id = in_lane(scene)
     scene.run(jobs.claim(scene.queue))
     scene.run(jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="e"))
@@ -144,7 +144,7 @@ def test_only_a_dead_job_is_reprocessed(scene: Scene, place: str) -> None:
 # Looking
 
 
-def test_the_counts_are_of_one_instant(scene: Scene) -> None:
+def test_counts_match_the_size_of_each_state_set(scene: Scene) -> None:
     for place in PLACES.values():
         place(scene)
     in_lane(scene, lanes.lane_id("b"))
@@ -157,12 +157,12 @@ def test_the_counts_are_of_one_instant(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("name", ["", "sleeping", "Pending", "wake", "lanes", None, 5])
-def test_another_name_is_an_error(name: Any) -> None:
+def test_count_rejects_an_unknown_name(name: Any) -> None:
     with pytest.raises(InvalidInputError, match="there is no count of"):
         metrics.count("q", name)
 
 
-def test_the_state_is_the_place(scene: Scene) -> None:
+def test_state_reflects_the_set_that_contains_the_job(scene: Scene) -> None:
     states = {place: scene.run(metrics.state(scene.queue, make(scene))) for place, make in PLACES.items()}
     assert states == {
         "pending": State.PENDING,
@@ -176,13 +176,13 @@ def test_the_state_is_the_place(scene: Scene) -> None:
 
 
 @pytest.mark.leaves_unsound("a row in no set")
-def test_a_row_in_no_set_is_unknown(scene: Scene) -> None:
+def test_state_is_unknown_for_a_row_in_no_set(scene: Scene) -> None:
     (job_id,) = enqueue(scene)
     scene.execute("ZREM", scene.keys.pending, job_id)
     assert scene.run(metrics.state(scene.queue, job_id)) is State.UNKNOWN
 
 
-def test_a_member_without_a_row_is_absent(scene: Scene) -> None:
+def test_state_is_absent_for_an_id_without_a_row(scene: Scene) -> None:
     ghost = scene.ghost("pending")
     assert scene.run(metrics.state(scene.queue, ghost)) is State.ABSENT
     scene.run(jobs.claim(scene.queue))
@@ -209,13 +209,13 @@ OF_A_QUEUE: list[Callable[[str], Any]] = [
 
 @pytest.mark.parametrize("name", BUILDERS)
 @pytest.mark.parametrize("job_id", ["", "ORD0NgWEfAEJfs", "JOB", None, 5])
-def test_an_id_that_is_none_of_a_job(name: str, job_id: Any) -> None:
+def test_invalid_job_id_raises_id_error(name: str, job_id: Any) -> None:
     with pytest.raises(IdError):
         BUILDERS[name]("q", job_id)
 
 
 @pytest.mark.parametrize("queue", ["", "a b", "{q}", None, 5])
-def test_a_queue_that_is_none(queue: Any) -> None:
+def test_invalid_queue_name_is_rejected(queue: Any) -> None:
     for build in BUILDERS.values():
         with pytest.raises(InvalidInputError):
             build(queue, JOB_ID)

@@ -38,7 +38,7 @@ WHEN_NOT_ACTIVE: dict[str, Callable[[Scene], str]] = {
 
 
 @pytest.mark.parametrize("place", WHEN_NOT_ACTIVE)
-def test_a_job_that_is_not_active_becomes_dead(server: Server, scene: Scene, place: str) -> None:
+def test_cancelling_a_non_active_job_makes_it_dead(server: Server, scene: Scene, place: str) -> None:
     job_id = WHEN_NOT_ACTIVE[place](scene)
     with server.client() as listener:
         listener.execute("SUBSCRIBE", scene.keys.events)
@@ -60,13 +60,13 @@ def test_a_job_that_is_not_active_becomes_dead(server: Server, scene: Scene, pla
         ("ü\0", "cancelled: ü\0"),
     ],
 )
-def test_a_reason_says_that_it_is_a_cancellation(scene: Scene, reason: str, text: str) -> None:
+def test_cancel_reason_is_stored_with_a_cancelled_prefix(scene: Scene, reason: str, text: str) -> None:
     job_id = enqueue(scene)
     scene.run(admin.cancel_job(scene.queue, job_id, reason=reason))
     assert scene.row(job_id)[b"last_error"] == text.encode()
 
 
-def test_a_dead_job_stays_as_it_died(scene: Scene) -> None:
+def test_cancelling_a_dead_job_changes_nothing(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.run(jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="boom"))
     before = scene.dump()
@@ -74,12 +74,12 @@ def test_a_dead_job_stays_as_it_died(scene: Scene) -> None:
     assert scene.dump() == before
 
 
-def test_a_job_that_is_gone_cannot_be_cancelled(scene: Scene) -> None:
+def test_cancelling_a_missing_job_returns_gone(scene: Scene) -> None:
     assert scene.run(admin.cancel_job(scene.queue, scene.mint())) is Cancellation.GONE
     assert scene.dump() == {}
 
 
-def test_workers_hear_of_a_waiting_job_only_if_a_callback_is_owed(server: Server, scene: Scene) -> None:
+def test_cancel_of_a_pending_job_is_published_to_workers_only_if_it_has_on_dead(server: Server, scene: Scene) -> None:
     plain, with_callback = enqueue(scene), scene.mint()
     scene.run(jobs.enqueue(scene.queue, with_callback, b'{"v":1,"job":"a","on_dead":"b"}'))
     with server.client() as listener:
@@ -91,7 +91,7 @@ def test_workers_hear_of_a_waiting_job_only_if_a_callback_is_owed(server: Server
 
 @pytest.mark.parametrize("channel", ["cancels", "events"])  # older workers listen on the latter
 @pytest.mark.parametrize("group", [None, A])
-def test_an_active_job_keeps_the_cancel_request_and_its_holder_is_told(
+def test_cancelling_an_active_job_stores_the_request_and_notifies_its_worker(
     server: Server, scene: Scene, group: str | None, channel: str
 ) -> None:
     job_id, other = make_active(scene, group), make_active(scene)
@@ -106,7 +106,7 @@ def test_an_active_job_keeps_the_cancel_request_and_its_holder_is_told(
     assert kept == workers.KeptLeases((), {job_id: "cancelled: stop"})
 
 
-def test_a_holder_may_complete_all_the_same(scene: Scene) -> None:
+def test_active_job_can_still_complete_after_a_cancel_request(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.run(admin.cancel_job(scene.queue, job_id))
     assert scene.run(jobs.complete(scene.queue, job_id, 1)) is Completion.RETIRED
@@ -126,7 +126,7 @@ BACK: dict[str, Callable[[Scene, str], Any]] = {
 
 @pytest.mark.parametrize("way", BACK)
 @pytest.mark.parametrize("group", [None, A])
-def test_the_cancel_request_outlives_the_hold_and_the_next_claim_makes_the_job_dead(
+def test_requeued_job_with_a_cancel_request_becomes_dead_at_the_next_claim(
     scene: Scene, way: str, group: str | None
 ) -> None:
     job_id = make_active(scene, group)
@@ -160,7 +160,7 @@ def swept(scene: Scene, job_id: str, max_stalled: int) -> RetryReply:
 @pytest.mark.parametrize("way", ENDS)
 @pytest.mark.parametrize("group", [None, A])
 @pytest.mark.parametrize("paused", [False, True])
-def test_what_would_let_it_run_another_time_makes_it_dead(
+def test_release_delay_retry_or_sweep_of_a_cancelled_job_makes_it_dead(
     server: Server, scene: Scene, way: str, group: str | None, paused: bool
 ) -> None:
     scene.run(lanes.limit(scene.queue, A, 1))
@@ -186,7 +186,7 @@ def test_what_would_let_it_run_another_time_makes_it_dead(
 
 
 @pytest.mark.parametrize("way", ENDS)
-def test_its_parent_learns_of_it_as_of_a_death(scene: Scene, way: str) -> None:
+def test_cancelled_active_child_fails_its_parent(scene: Scene, way: str) -> None:
     parent, child = scene.mint(), scene.mint()
     scene.finish(flows.add(flows.Node(scene.queue, parent, b"p", (flows.Node(scene.queue, child, b"c"),))))
     assert scene.run(jobs.claim(scene.queue)) is not None
@@ -196,7 +196,7 @@ def test_its_parent_learns_of_it_as_of_a_death(scene: Scene, way: str) -> None:
     assert scene.row(parent)[b"last_error"].endswith(b"cancelled: stop")
 
 
-def test_a_failure_that_is_the_end_anyway_keeps_its_own_error(scene: Scene) -> None:
+def test_cancelled_job_failing_its_last_attempt_keeps_the_failure_error(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.run(admin.cancel_job(scene.queue, job_id))
     call = jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="boom")
@@ -204,7 +204,7 @@ def test_a_failure_that_is_the_end_anyway_keeps_its_own_error(scene: Scene) -> N
     assert scene.row(job_id)[b"last_error"] == b"boom"
 
 
-def test_a_cancelled_job_spends_no_place_of_its_lane(scene: Scene) -> None:
+def test_cancelled_job_does_not_count_toward_its_lane_limit(scene: Scene) -> None:
     scene.run(lanes.limit(scene.queue, A, 1))
     job_id = make_active(scene, A)
     scene.run(admin.cancel_job(scene.queue, job_id))
@@ -217,7 +217,7 @@ def test_a_cancelled_job_spends_no_place_of_its_lane(scene: Scene) -> None:
     assert scene.snapshot().gactive == {A: b"1"}
 
 
-def test_reprocessing_begins_without_the_cancel_request(scene: Scene) -> None:
+def test_reprocess_clears_the_cancel_request(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.run(admin.cancel_job(scene.queue, job_id))
     scene.run(jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="cancelled"))
@@ -227,14 +227,14 @@ def test_reprocessing_begins_without_the_cancel_request(scene: Scene) -> None:
     assert job.id == job_id
 
 
-def test_a_cancelled_job_makes_way_for_another_of_its_key(scene: Scene) -> None:
+def test_cancelling_a_job_frees_its_dedup_key(scene: Scene) -> None:
     dedup = admission.Dedup("k")
     first = scene.run(admission.admit(scene.queue, scene.mint(), b"p", dedup=dedup))
     scene.run(admin.cancel_job(scene.queue, first.id))
     assert scene.run(admission.admit(scene.queue, scene.mint(), b"p", dedup=dedup)).verdict is Admission.ADMITTED
 
 
-def test_the_last_cancel_request_is_the_one_that_is_told(scene: Scene) -> None:
+def test_keep_leases_reports_the_latest_cancel_reason(scene: Scene) -> None:
     job_id = make_active(scene)
     for reason in ("first", "second"):
         scene.run(admin.cancel_job(scene.queue, job_id, reason=reason))
@@ -243,6 +243,6 @@ def test_the_last_cancel_request_is_the_one_that_is_told(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("reason", [None, 5, b"x"])
-def test_a_reason_that_is_no_text(reason: Any) -> None:
+def test_non_string_cancel_reason_is_rejected(reason: Any) -> None:
     with pytest.raises(InvalidInputError):
         admin.cancel_job("q", "JOB0NgWEfAEJfs", reason=reason)

@@ -18,7 +18,7 @@ from support.job_scenes import HOUR, A, dead, enqueue, found, full, held, in_lan
 # Drain
 
 
-def test_a_drain_takes_flat_waiting_jobs_and_nothing_else(scene: Scene) -> None:
+def test_drain_removes_only_pending_jobs_outside_lanes(scene: Scene) -> None:
     kept = [make_active(scene), dead(scene), in_lane(scene), later(scene), held(scene)]
     gone = enqueue(scene, 3)
     scene.run(admin.add_log(scene.queue, gone[0], "line"))
@@ -33,14 +33,14 @@ def test_a_drain_takes_flat_waiting_jobs_and_nothing_else(scene: Scene) -> None:
     assert scene.run(repeat.count(scene.queue)) == 1
 
 
-def test_a_drain_takes_scheduled_jobs_when_asked(scene: Scene) -> None:
+def test_drain_with_scheduled_true_also_removes_scheduled_jobs(scene: Scene) -> None:
     waiting, (now,) = [later(scene) for _ in range(3)], enqueue(scene)
     assert scene.finish(admin.drain(scene.queue, scheduled=True)) == 4
     assert {scene.run(metrics.state(scene.queue, i)) for i in (*waiting, now)} == {State.ABSENT}
 
 
 @pytest.mark.parametrize("count", [6, 7, 8])
-def test_a_drain_goes_in_steps(scene: Scene, count: int) -> None:
+def test_drain_removes_at_most_budget_jobs_per_call(scene: Scene, count: int) -> None:
     enqueue(scene, count - 2)
     later(scene)
     later(scene)
@@ -49,14 +49,14 @@ def test_a_drain_goes_in_steps(scene: Scene, count: int) -> None:
     assert scene.finish(admin.drain(scene.queue, scheduled=True, budget=3)) == count - 3
 
 
-def test_a_parent_that_a_drained_child_releases_is_drained_with_it(scene: Scene) -> None:
+def test_drain_also_removes_a_parent_released_by_drained_children(scene: Scene) -> None:
     children = tuple(Node(scene.queue, scene.mint(), b"c", on_death=flows.OnDeath.IGNORE) for _ in range(3))
     scene.finish(flows.add(Node(scene.queue, scene.mint(), b"p", children)))
     assert scene.finish(admin.drain(scene.queue, budget=3)) == 4
     assert [key for key in scene.dump() if b":job:" in key] == []
 
 
-def test_a_parent_that_a_child_on_the_schedule_releases_is_drained_with_it(scene: Scene) -> None:
+def test_drain_also_removes_a_parent_released_by_a_drained_scheduled_child(scene: Scene) -> None:
     child = Node(scene.queue, scene.mint(), b"c", on_death=flows.OnDeath.IGNORE)
     scene.finish(flows.add(Node(scene.queue, scene.mint(), b"p", (child,))))
     scene.run(jobs.claim(scene.queue))
@@ -83,7 +83,7 @@ def test_obliterate_leaves_no_key(scene: Scene) -> None:
     assert scene.run(metrics.state(scene.queue + "2", bystander)) is State.PENDING
 
 
-def test_what_can_be_reached_goes_without_a_walk_of_the_servers_keys(scene: Scene) -> None:
+def test_obliterate_with_unreachable_false_deletes_only_indexed_keys(scene: Scene) -> None:
     full(scene)
     scene.run(admin.pause_queue(scene.queue))
     scene.finish(admin.obliterate(scene.queue, force=True, unreachable=False))
@@ -122,9 +122,7 @@ def _halves(scene: Scene, job_id: str) -> list[str]:
 
 @pytest.mark.parametrize("what", BESIDE)
 @pytest.mark.parametrize("budget", [7, 1_000])
-def test_a_job_that_is_admitted_beside_obliterate_is_there_whole_or_gone_whole(
-    scene: Scene, what: str, budget: int
-) -> None:
+def test_job_enqueued_during_obliterate_is_fully_kept_or_fully_deleted(scene: Scene, what: str, budget: int) -> None:
     full(scene)
     scene.execute("ZADD", scene.keys.lane(lanes.lane_id("b")), 0, nowhere(scene))
     scene.run(admin.pause_queue(scene.queue))
@@ -151,7 +149,7 @@ def test_a_job_that_is_admitted_beside_obliterate_is_there_whole_or_gone_whole(
     assert left == []
 
 
-def test_what_the_walk_meets_of_a_job_in_its_place_it_leaves(scene: Scene) -> None:
+def test_obliterate_key_scan_keeps_the_keys_of_a_newly_enqueued_job(scene: Scene) -> None:
     enqueue(scene)
     scene.run(admin.pause_queue(scene.queue))
     plan = admin.obliterate(scene.queue)
@@ -174,7 +172,7 @@ def test_what_the_walk_meets_of_a_job_in_its_place_it_leaves(scene: Scene) -> No
     assert scene.dump() == {}
 
 
-def test_obliterate_is_refused_on_a_live_queue(scene: Scene) -> None:
+def test_obliterate_refuses_an_unpaused_queue_or_active_jobs_without_force(scene: Scene) -> None:
     job_id = make_active(scene)
     refusal = scene.refusal(next(admin.obliterate(scene.queue, force=True)))
     assert (type(refusal), refusal.reply) == (StateError, "EMQSTATE not paused")
@@ -188,7 +186,7 @@ def test_obliterate_is_refused_on_a_live_queue(scene: Scene) -> None:
     assert scene.dump() == {}
 
 
-def test_a_queue_that_is_resumed_half_way_is_left_alone(scene: Scene) -> None:
+def test_obliterate_stops_when_the_queue_is_resumed_midway(scene: Scene) -> None:
     enqueue(scene, 20)
     scene.run(admin.pause_queue(scene.queue))
     plan = admin.obliterate(scene.queue, budget=5)
@@ -200,7 +198,7 @@ def test_a_queue_that_is_resumed_half_way_is_left_alone(scene: Scene) -> None:
     assert scene.run(jobs.pending_size(scene.queue)) == 15
 
 
-def test_one_call_of_obliterate_is_bounded(scene: Scene) -> None:
+def test_obliterate_deletes_at_most_budget_jobs_per_call(scene: Scene) -> None:
     enqueue(scene, 30)
     scene.run(admin.pause_queue(scene.queue))
     step = next(admin.obliterate(scene.queue, budget=7))
@@ -223,7 +221,7 @@ def test_lanes_count_towards_the_budget_of_obliterate(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("budget", [0, -1, 100_001, 1.5, "5", True])
-def test_a_budget_that_is_none(budget: Any) -> None:
+def test_invalid_budget_is_rejected(budget: Any) -> None:
     for build in (admin.drain, admin.obliterate, admin.retain):
         with pytest.raises(InvalidInputError, match="budget"):
             build("q", budget=budget)  # type: ignore[operator]

@@ -34,7 +34,7 @@ def take(scene: Scene, n: int = 99) -> tuple[int, Idle | None]:
 # Ceiling
 
 
-def test_no_more_than_the_ceiling_are_active_over_flat_work_and_lanes(scene: Scene) -> None:
+def test_concurrency_limit_covers_jobs_in_and_outside_lanes(scene: Scene) -> None:
     fill(scene, 9)
     scene.run(admin.set_ceiling(scene.queue, 4))
     assert [take(scene, 3), take(scene, 3), take(scene)] == [(3, None), (1, Idle.CEILING), (0, Idle.CEILING)]
@@ -43,7 +43,7 @@ def test_no_more_than_the_ceiling_are_active_over_flat_work_and_lanes(scene: Sce
     assert take(scene) == (2, Idle.CEILING)
 
 
-def test_the_gate_refuses_at_the_ceiling(scene: Scene) -> None:
+def test_gate_raises_rate_error_at_the_concurrency_limit(scene: Scene) -> None:
     (job_id, _) = fill(scene, 2)
     scene.run(admin.gate(scene.queue))
     scene.run(admin.set_ceiling(scene.queue, 1))
@@ -57,7 +57,7 @@ def test_the_gate_refuses_at_the_ceiling(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize(("before", "after", "tokens"), [(2, 5, 3), (2, None, 5), (5, 2, 0), (None, 2, 0), (7, 7, 0)])
-def test_a_new_ceiling_wakes_for_what_it_lets_in(
+def test_raising_the_concurrency_limit_pushes_a_wake_per_unblocked_job(
     scene: Scene, before: int | None, after: int | None, tokens: int
 ) -> None:
     fill(scene, 7)
@@ -66,7 +66,7 @@ def test_a_new_ceiling_wakes_for_what_it_lets_in(
     assert scene.tokens() == tokens
 
 
-def test_a_ceiling_of_another_client_that_is_none_holds_nobody_up(scene: Scene) -> None:
+def test_invalid_stored_concurrency_limit_is_ignored(scene: Scene) -> None:
     fill(scene, 2)
     for value in ("0", "-1", "", "many"):
         scene.execute("HSET", scene.keys.meta, "concurrency", value)
@@ -77,7 +77,7 @@ def test_a_ceiling_of_another_client_that_is_none_holds_nobody_up(scene: Scene) 
 # Rate
 
 
-def test_no_more_than_the_rate_are_claimed_in_a_period(scene: Scene) -> None:
+def test_rate_limit_caps_claims_per_period(scene: Scene) -> None:
     fill(scene, 9)
     scene.run(admin.set_rate(scene.queue, 4, period_ms=HOUR))
     assert [take(scene, 3), take(scene, 3), take(scene)] == [(3, None), (1, Idle.RATE), (0, Idle.RATE)]
@@ -85,7 +85,7 @@ def test_no_more_than_the_rate_are_claimed_in_a_period(scene: Scene) -> None:
     assert take(scene) == (0, Idle.RATE)
 
 
-def test_the_window_opens_with_its_first_job_and_says_when_it_ends(scene: Scene) -> None:
+def test_rate_window_starts_at_the_first_claim_and_its_end_is_reported(scene: Scene) -> None:
     fill(scene, 3)
     scene.run(admin.set_rate(scene.queue, 2, period_ms=HOUR))
     assert scene.execute("EXISTS", scene.keys.limiter) == 0
@@ -99,7 +99,7 @@ def test_the_window_opens_with_its_first_job_and_says_when_it_ends(scene: Scene)
     assert abs((later.next_at_ms or 0) - claims.next_at_ms) <= 1
 
 
-def test_a_slow_claim_tells_the_exact_end_of_the_window(scene: Scene) -> None:
+def test_slow_claim_reports_the_exact_end_of_the_rate_window(scene: Scene) -> None:
     """On Redis 7.0 the clock runs on during a script."""
     scene.run(jobs.enqueue_many(scene.queue, [(each, b"p") for each in scene.minter.mint_many(501)]))
     scene.run(admin.set_rate(scene.queue, 500, period_ms=HOUR))
@@ -107,7 +107,7 @@ def test_a_slow_claim_tells_the_exact_end_of_the_window(scene: Scene) -> None:
     assert claims.next_at_ms == scene.execute("PEXPIRETIME", scene.keys.limiter) + 1
 
 
-def test_a_later_claim_does_not_prolong_the_window(scene: Scene) -> None:
+def test_later_claim_does_not_extend_the_rate_window(scene: Scene) -> None:
     fill(scene, 3)
     scene.run(admin.set_rate(scene.queue, 3, period_ms=HOUR))
     take(scene, 1)
@@ -117,7 +117,7 @@ def test_a_later_claim_does_not_prolong_the_window(scene: Scene) -> None:
     assert scene.execute("GET", scene.keys.limiter) == b"2"
 
 
-def test_a_run_at_before_the_end_of_the_window_comes_first(scene: Scene) -> None:
+def test_next_at_ms_prefers_a_job_due_before_the_rate_window_ends(scene: Scene) -> None:
     fill(scene, 2)
     at_ms = scene.now_ms() + HOUR // 2
     scene.run(jobs.enqueue_at(scene.queue, scene.mint(), b"p", at_ms=at_ms))
@@ -125,14 +125,14 @@ def test_a_run_at_before_the_end_of_the_window_comes_first(scene: Scene) -> None
     assert scene.run(jobs.claim_many(scene.queue, 9)).next_at_ms == at_ms
 
 
-def test_a_window_ends_and_another_opens(scene: Scene) -> None:
+def test_claims_resume_after_the_rate_window_ends(scene: Scene) -> None:
     fill(scene, 4)
     scene.run(admin.set_rate(scene.queue, 2, period_ms=40))
     assert take(scene)[0] == 2
     wait_until(lambda: take(scene)[0] == 2)
 
 
-def test_the_end_of_a_window_that_a_claim_is_told_has_not_come_yet(scene: Scene) -> None:
+def test_rate_limited_claim_always_reports_a_future_next_at_ms(scene: Scene) -> None:
     fill(scene, 2)
     scene.run(admin.set_rate(scene.queue, 1, period_ms=20))
     assert take(scene, 1)[0] == 1
@@ -142,7 +142,7 @@ def test_the_end_of_a_window_that_a_claim_is_told_has_not_come_yet(scene: Scene)
     assert [ahead for ahead in told if ahead < 1] == []
 
 
-def test_a_claim_that_finds_nothing_spends_nothing(scene: Scene) -> None:
+def test_empty_claim_does_not_count_against_the_rate_limit(scene: Scene) -> None:
     scene.run(admin.set_rate(scene.queue, 2, period_ms=HOUR))
     assert take(scene) == (0, Idle.EMPTY)
     assert scene.execute("EXISTS", scene.keys.limiter) == 0
@@ -150,7 +150,7 @@ def test_a_claim_that_finds_nothing_spends_nothing(scene: Scene) -> None:
     assert take(scene) == (2, Idle.RATE)
 
 
-def test_the_rate_that_a_caller_asks_about(scene: Scene) -> None:
+def test_rate_ttl_is_zero_until_the_rate_limit_is_used_up(scene: Scene) -> None:
     fill(scene, 3)
     assert scene.run(admin.rate_ttl(scene.queue)) == 0
     scene.run(admin.set_rate(scene.queue, 2, period_ms=HOUR))
@@ -163,7 +163,7 @@ def test_the_rate_that_a_caller_asks_about(scene: Scene) -> None:
     assert scene.run(admin.rate_ttl(scene.queue, n=3)) == 0
 
 
-def test_a_shorter_period_ends_the_window_that_is_open(scene: Scene) -> None:
+def test_shorter_period_shortens_the_open_rate_window(scene: Scene) -> None:
     fill(scene, 3)
     scene.run(admin.set_rate(scene.queue, 1, period_ms=HOUR))
     assert take(scene)[0] == 1
@@ -173,9 +173,7 @@ def test_a_shorter_period_ends_the_window_that_is_open(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize(("n", "period_ms", "tokens"), [(1, HOUR // 2, 1), (2, HOUR // 2, 1), (1, HOUR, 0), (3, 50, 2)])
-def test_a_window_that_is_cut_short_wakes_who_sleeps_until_its_end(
-    scene: Scene, n: int, period_ms: int, tokens: int
-) -> None:
+def test_shortening_the_rate_window_wakes_waiting_consumers(scene: Scene, n: int, period_ms: int, tokens: int) -> None:
     fill(scene, 4)
     scene.run(admin.set_rate(scene.queue, 1, period_ms=HOUR))
     take(scene)
@@ -187,7 +185,7 @@ def test_a_window_that_is_cut_short_wakes_who_sleeps_until_its_end(
     assert scene.tokens() == 0
 
 
-def test_a_budget_that_another_client_left_without_an_end_does_not_shut_the_queue(scene: Scene) -> None:
+def test_rate_counter_without_a_ttl_does_not_block_the_queue(scene: Scene) -> None:
     fill(scene, 3)
     scene.run(admin.set_rate(scene.queue, 2, period_ms=HOUR))
     scene.execute("SET", scene.keys.limiter, 5)
@@ -195,7 +193,7 @@ def test_a_budget_that_another_client_left_without_an_end_does_not_shut_the_queu
     assert scene.execute("PTTL", scene.keys.limiter) > 0
 
 
-def test_a_lifted_rate_wakes_for_what_it_lets_in(scene: Scene) -> None:
+def test_removing_the_rate_limit_pushes_a_wake_per_unblocked_job(scene: Scene) -> None:
     fill(scene, 5)
     scene.run(admin.set_rate(scene.queue, 2, period_ms=HOUR))
     take(scene)
@@ -208,7 +206,7 @@ def test_a_lifted_rate_wakes_for_what_it_lets_in(scene: Scene) -> None:
 # Pause
 
 
-def test_a_paused_queue_gives_nothing_and_takes_everything(scene: Scene) -> None:
+def test_paused_queue_blocks_claims_but_accepts_enqueues_and_completions(scene: Scene) -> None:
     held, *_ = fill(scene, 3)
     take(scene, 1)
     scene.run(admin.pause_queue(scene.queue))
@@ -224,20 +222,20 @@ def test_a_paused_queue_gives_nothing_and_takes_everything(scene: Scene) -> None
 
 
 @pytest.mark.parametrize("value", ["1", "0", "", "false"])
-def test_any_value_is_a_pause(scene: Scene, value: str) -> None:
+def test_any_value_in_the_paused_field_pauses_the_queue(scene: Scene, value: str) -> None:
     fill(scene, 1)
     scene.execute("HSET", scene.keys.meta, "paused", value)
     assert scene.run(admin.is_paused(scene.queue)) is True
     assert take(scene) == (0, Idle.PAUSED)
 
 
-def test_a_queue_that_was_not_paused_wakes_nobody_when_it_is_resumed(scene: Scene) -> None:
+def test_resuming_an_unpaused_queue_pushes_no_wake(scene: Scene) -> None:
     fill(scene, 3)
     scene.run(admin.resume_queue(scene.queue))
     assert scene.tokens() == 0
 
 
-def test_a_resumed_queue_wakes_for_no_more_than_its_ceiling_lets_in(scene: Scene) -> None:
+def test_resume_pushes_no_more_wakes_than_the_concurrency_limit(scene: Scene) -> None:
     fill(scene, 5)
     scene.run(admin.set_ceiling(scene.queue, 2))
     scene.run(admin.pause_queue(scene.queue))
@@ -245,7 +243,7 @@ def test_a_resumed_queue_wakes_for_no_more_than_its_ceiling_lets_in(scene: Scene
     assert scene.tokens() == 2
 
 
-def test_settings_that_let_nothing_in_wake_nobody(scene: Scene) -> None:
+def test_set_retention_pushes_no_wake(scene: Scene) -> None:
     fill(scene, 3)
     scene.run(admin.set_retention(scene.queue, dead_max=5, dead_age_ms=HOUR))
     assert scene.tokens() == 0
@@ -256,7 +254,7 @@ def test_settings_that_let_nothing_in_wake_nobody(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("value", [0, -1, 1.5, "5", True, 2**53])
-def test_a_ceiling_or_rate_that_is_none(value: Any) -> None:
+def test_invalid_concurrency_limit_or_rate_is_rejected(value: Any) -> None:
     with pytest.raises(InvalidInputError, match="ceiling"):
         admin.set_ceiling("q", value)
     with pytest.raises(InvalidInputError, match="n must be"):
@@ -269,7 +267,7 @@ def test_a_ceiling_or_rate_that_is_none(value: Any) -> None:
 
 
 @pytest.mark.parametrize("period_ms", [2**46 - 1, 2**46])
-def test_the_longest_period_is_a_rate(scene: Scene, period_ms: int) -> None:
+def test_rate_limit_works_with_the_maximum_period(scene: Scene, period_ms: int) -> None:
     fill(scene, 3)
     scene.run(admin.set_rate(scene.queue, 1, period_ms=period_ms))
     assert [take(scene), take(scene)] == [(1, Idle.RATE), (0, Idle.RATE)]
@@ -277,11 +275,11 @@ def test_the_longest_period_is_a_rate(scene: Scene, period_ms: int) -> None:
 
 
 @pytest.mark.parametrize("period_ms", [2**46 + 1, 2**53 - 1])
-def test_a_period_that_no_server_can_hold_is_refused(period_ms: int) -> None:
+def test_period_above_the_maximum_is_rejected(period_ms: int) -> None:
     with pytest.raises(InvalidInputError, match="period_ms must be from 1 to 70368744177664"):
         admin.set_rate("q", 1, period_ms=period_ms)
 
 
-def test_a_rate_needs_its_period() -> None:
+def test_set_rate_requires_period_ms() -> None:
     with pytest.raises(InvalidInputError, match="period_ms"):
         admin.set_rate("q", 5)

@@ -16,7 +16,7 @@ from support.servers import wait_until
 
 
 @pytest.mark.parametrize("place", PLACES)
-def test_a_job_is_removed_wherever_it_lies_with_all_that_is_its(scene: Scene, place: str) -> None:
+def test_remove_job_deletes_all_its_keys_in_any_state(scene: Scene, place: str) -> None:
     job_id = PLACES[place](scene)
     scene.run(admin.add_log(scene.queue, job_id, "line"))
     assert scene.run(admin.remove_job(scene.queue, job_id)) is True
@@ -25,7 +25,7 @@ def test_a_job_is_removed_wherever_it_lies_with_all_that_is_its(scene: Scene, pl
     assert scene.run(admin.remove_job(scene.queue, job_id)) is False
 
 
-def test_a_holder_finds_a_removed_job_gone(scene: Scene) -> None:
+def test_completing_a_removed_job_returns_gone(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.run(admin.remove_job(scene.queue, job_id))
     assert scene.run(jobs.complete(scene.queue, job_id, 1)).value == "gone"
@@ -33,7 +33,7 @@ def test_a_holder_finds_a_removed_job_gone(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("place", ["pending", "active", "schedule", "dead"])
-def test_a_ghost_is_dropped_by_its_removal(scene: Scene, place: str) -> None:
+def test_remove_job_drops_an_id_without_a_row(scene: Scene, place: str) -> None:
     ghost = scene.ghost(place, 5 if place in ("active", "schedule") else 0)
     assert scene.run(admin.remove_job(scene.queue, ghost)) is False
     assert scene.places(ghost) == []
@@ -45,7 +45,7 @@ def knows_field_ttl(scene: Scene) -> bool:
 
 
 @pytest.mark.parametrize("field", [False, True])
-def test_a_job_that_its_worker_keeps_is_not_removed_until_the_marker_ends(scene: Scene, field: bool) -> None:
+def test_locked_job_cannot_be_removed_until_the_lock_expires(scene: Scene, field: bool) -> None:
     job_id = make_active(scene)
     scene.run(workers.keep_leases(scene.queue, [(job_id, 1)], lease_ms=HOUR, field=field))
     refusal = scene.refusal(admin.remove_job(scene.queue, job_id))
@@ -55,7 +55,7 @@ def test_a_job_that_its_worker_keeps_is_not_removed_until_the_marker_ends(scene:
     wait_until(lambda: scene.outcome(admin.remove_job(scene.queue, job_id)) is True)
 
 
-def test_the_lock_field_counts_where_the_server_can_end_it(scene: Scene) -> None:
+def test_lock_field_blocks_removal_only_on_servers_with_hpexpire(scene: Scene) -> None:
     job_id = make_active(scene)
     before = scene.now_ms()
     scene.run(workers.keep_leases(scene.queue, [(job_id, 1)], lease_ms=HOUR, field=True))
@@ -85,7 +85,7 @@ ENDS_OF_HOLD: dict[str, Callable[[Scene, str], Any]] = {
 
 
 @pytest.mark.parametrize("end", ENDS_OF_HOLD)
-def test_the_lock_ends_with_the_hold(scene: Scene, end: str) -> None:
+def test_lock_is_released_when_the_job_leaves_active(scene: Scene, end: str) -> None:
     job_id = make_active(scene)
     scene.run(workers.keep_leases(scene.queue, [(job_id, 1)], lease_ms=HOUR, field=True))
     ENDS_OF_HOLD[end](scene, job_id)

@@ -47,7 +47,7 @@ def keep(scene: Scene, most: int | None, age_ms: int | None) -> None:
     scene.run(admin.set_retention(scene.queue, dead_max=most, dead_age_ms=age_ms))
 
 
-def test_without_settings_everything_is_kept(scene: Scene) -> None:
+def test_dead_jobs_are_kept_without_retention_settings(scene: Scene) -> None:
     ids = make_dead(scene, 5)
     for job_id in ids:
         died(scene, job_id, 100 * HOUR)
@@ -56,7 +56,7 @@ def test_without_settings_everything_is_kept(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize(("most", "left"), [(0, 0), (3, 3), (7, 7), (9, 7)])
-def test_the_newest_are_kept_by_count(scene: Scene, most: int, left: int) -> None:
+def test_dead_max_keeps_the_newest_dead_jobs(scene: Scene, most: int, left: int) -> None:
     ids = make_dead(scene, 7)
     keep(scene, most, None)
     assert apply(scene) == 7 - left
@@ -64,7 +64,7 @@ def test_the_newest_are_kept_by_count(scene: Scene, most: int, left: int) -> Non
 
 
 @pytest.mark.parametrize("budget", [1, 2, 3, 100])
-def test_what_has_been_dead_for_too_long_goes_whatever_its_id(scene: Scene, budget: int) -> None:
+def test_dead_age_ms_purges_by_time_of_death_regardless_of_id(scene: Scene, budget: int) -> None:
     ids = make_dead(scene, 9)
     for n, job_id in enumerate(ids):
         died(scene, job_id, HOUR + 1_000 if n % 2 else HOUR - 60_000)
@@ -73,7 +73,7 @@ def test_what_has_been_dead_for_too_long_goes_whatever_its_id(scene: Scene, budg
     assert dead_ids(scene) == ids[::2]
 
 
-def test_age_and_count_together(scene: Scene) -> None:
+def test_dead_max_and_dead_age_ms_apply_together(scene: Scene) -> None:
     ids = make_dead(scene, 10)
     died(scene, ids[9], 2 * HOUR)
     keep(scene, 5, HOUR)
@@ -81,7 +81,7 @@ def test_age_and_count_together(scene: Scene) -> None:
     assert dead_ids(scene) == ids[5:9]
 
 
-def test_one_call_is_bounded(scene: Scene) -> None:
+def test_retain_purges_at_most_budget_jobs_per_call(scene: Scene) -> None:
     make_dead(scene, 30)
     keep(scene, 2, None)
     counts = []
@@ -90,7 +90,7 @@ def test_one_call_is_bounded(scene: Scene) -> None:
     assert counts == [10, 10, 8]
 
 
-def test_the_age_scan_says_where_to_go_on(scene: Scene) -> None:
+def test_age_scan_returns_a_cursor_for_the_next_call(scene: Scene) -> None:
     ids = make_dead(scene, 5)
     keep(scene, None, HOUR)
     assert scene.run(admin.retain(scene.queue, budget=2)) == (0, ids[1])
@@ -98,7 +98,7 @@ def test_the_age_scan_says_where_to_go_on(scene: Scene) -> None:
     assert scene.run(admin.retain(scene.queue, budget=2, after=ids[3])) == (0, "")
 
 
-def test_a_dead_job_of_another_client_is_aged_from_when_it_was_first_seen(scene: Scene) -> None:
+def test_dead_job_without_died_ms_is_aged_from_when_it_was_first_seen(scene: Scene) -> None:
     (job_id,) = make_dead(scene, 1)
     scene.execute("HDEL", scene.keys.job(job_id), "died_ms")
     keep(scene, None, HOUR)
@@ -109,7 +109,7 @@ def test_a_dead_job_of_another_client_is_aged_from_when_it_was_first_seen(scene:
     assert apply(scene) == 1
 
 
-def test_a_purged_job_leaves_nothing(scene: Scene) -> None:
+def test_purged_job_leaves_no_keys(scene: Scene) -> None:
     (job_id,) = make_dead(scene, 1)
     scene.run(admin.add_log(scene.queue, job_id, "line"))
     keep(scene, 0, None)
@@ -118,7 +118,7 @@ def test_a_purged_job_leaves_nothing(scene: Scene) -> None:
     assert scene.run(metrics.counts(scene.queue)).failed == 1
 
 
-def test_a_purged_parent_takes_its_subkeys_with_it(scene: Scene) -> None:
+def test_purging_a_parent_deletes_its_subkeys(scene: Scene) -> None:
     child = Node(scene.queue, scene.mint(), b"c")
     root = Node(scene.queue, scene.mint(), b"p", (child, Node(scene.queue, scene.mint(), b"c")))
     scene.finish(flows.add(root))
@@ -129,14 +129,14 @@ def test_a_purged_parent_takes_its_subkeys_with_it(scene: Scene) -> None:
     assert not [key for key in scene.dump() if root.id.encode() in key]
 
 
-def test_a_ghost_in_the_dead_set_is_purged(scene: Scene) -> None:
+def test_dead_id_without_a_row_is_purged(scene: Scene) -> None:
     ghost = scene.ghost("dead")
     keep(scene, 0, None)
     assert apply(scene) == 1
     assert scene.places(ghost) == []
 
 
-def test_a_ghost_that_the_age_scan_meets_is_dropped_and_does_not_become_a_row(scene: Scene) -> None:
+def test_age_scan_drops_an_id_without_a_row_and_creates_no_row(scene: Scene) -> None:
     ghost = scene.ghost("dead")
     keep(scene, None, HOUR)
     assert apply(scene) == 1
@@ -144,7 +144,7 @@ def test_a_ghost_that_the_age_scan_meets_is_dropped_and_does_not_become_a_row(sc
 
 
 @pytest.mark.parametrize("dies", OnDeath)
-def test_a_child_that_is_purged_was_counted_at_its_death(scene: Scene, dies: OnDeath) -> None:
+def test_purging_a_dead_child_does_not_change_the_parent_count(scene: Scene, dies: OnDeath) -> None:
     child = Node(scene.queue, scene.mint(), b"c", on_death=dies)
     root = Node(scene.queue, scene.mint(), b"p", (child, Node(scene.queue, scene.mint(), b"c")))
     scene.finish(flows.add(root))
@@ -156,20 +156,20 @@ def test_a_child_that_is_purged_was_counted_at_its_death(scene: Scene, dies: OnD
     assert scene.run(flows.outstanding(scene.queue, root.id)) == waits
 
 
-def test_settings_are_taken_back(scene: Scene) -> None:
+def test_set_retention_with_none_clears_the_settings(scene: Scene) -> None:
     keep(scene, 1, HOUR)
     keep(scene, None, None)
     assert scene.execute("EXISTS", scene.keys.meta) == 0
 
 
 @pytest.mark.parametrize("value", [-1, 1.5, "5", True, 2**53])
-def test_a_bound_that_is_none(value: Any) -> None:
+def test_invalid_dead_max_or_dead_age_ms_is_rejected(value: Any) -> None:
     with pytest.raises(InvalidInputError, match="dead_max"):
         admin.set_retention("q", dead_max=value, dead_age_ms=None)
     with pytest.raises(InvalidInputError, match="dead_age_ms"):
         admin.set_retention("q", dead_max=None, dead_age_ms=value)
 
 
-def test_a_place_to_go_on_from_that_is_no_id() -> None:
+def test_retain_rejects_a_cursor_that_is_not_a_job_id() -> None:
     with pytest.raises(InvalidInputError):
         admin.retain("q", after="x")

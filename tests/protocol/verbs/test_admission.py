@@ -29,7 +29,7 @@ def holder(scene: Scene, key: str = "k") -> str | None:
     return None if value is None else value.decode()
 
 
-def test_the_first_admission_takes_the_key(scene: Scene) -> None:
+def test_first_job_takes_the_dedup_key(scene: Scene) -> None:
     sent = send(scene)
     assert sent.verdict is Admission.ADMITTED
     assert scene.row(sent.id) == {b"state": b"pending", b"attempts": b"0", b"payload": b"p", b"dedup": b"k"}
@@ -37,7 +37,7 @@ def test_the_first_admission_takes_the_key(scene: Scene) -> None:
     assert scene.execute("PTTL", f"{scene.keys.base}de:k") == -1
 
 
-def test_another_admission_gives_the_living_job_and_writes_nothing(scene: Scene) -> None:
+def test_same_dedup_key_returns_the_existing_job_and_writes_nothing(scene: Scene) -> None:
     sent = send(scene)
     before = scene.dump()
     for _ in range(3):
@@ -45,19 +45,19 @@ def test_another_admission_gives_the_living_job_and_writes_nothing(scene: Scene)
     assert scene.dump() == before
 
 
-def test_another_key_is_another_job(scene: Scene) -> None:
+def test_different_dedup_keys_create_different_jobs(scene: Scene) -> None:
     assert send(scene, "a").id != send(scene, "b").id
     assert scene.run(jobs.pending_size(scene.queue)) == 2
 
 
-def test_the_same_id_again_is_a_duplicate_of_itself(scene: Scene) -> None:
+def test_same_id_with_the_same_dedup_key_is_a_duplicate(scene: Scene) -> None:
     job_id = scene.mint()
     for verdict in (Admission.ADMITTED, Admission.DUPLICATE):
         call = admit(scene.queue, job_id, b"p", dedup=Dedup("k"))
         assert scene.run(call) == Admitted(verdict, job_id)
 
 
-def test_a_key_goes_with_a_lane_and_a_run_at(scene: Scene) -> None:
+def test_dedup_key_works_with_a_lane_and_a_delay(scene: Scene) -> None:
     group = lanes.lane_id("a")
     sent = send(scene, group=group, delay_ms=HOUR)
     assert sent.verdict is Admission.SCHEDULED
@@ -85,14 +85,14 @@ STATES: dict[str, Callable[[Scene, str], Any]] = {
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_the_payload_of_a_job_that_waits_is_replaced_when_asked_for(scene: Scene, state: str) -> None:
+def test_dedup_replace_updates_the_payload_of_a_waiting_job(scene: Scene, state: str) -> None:
     sent = send(scene)
     STATES[state](scene, sent.id)
     assert send(scene, payload=b"new", replace=True) == Admitted(Admission.DUPLICATE, sent.id)
     assert (scene.row(sent.id)[b"payload"], scene.places(sent.id)) == (b"new", ["pending"])
 
 
-def test_the_payload_of_an_active_job_is_not_replaced(scene: Scene) -> None:
+def test_dedup_replace_does_not_change_the_payload_of_an_active_job(scene: Scene) -> None:
     sent = send(scene)
     scene.run(jobs.claim(scene.queue))
     assert send(scene, payload=b"new", replace=True).verdict is Admission.SCHEDULED
@@ -125,7 +125,7 @@ ENDS: dict[str, Callable[[Scene, str], Any]] = {
 
 
 @pytest.mark.parametrize("end", ENDS)
-def test_every_end_frees_the_key(scene: Scene, end: str) -> None:
+def test_dedup_key_is_freed_however_the_job_ends(scene: Scene, end: str) -> None:
     sent = send(scene)
     scene.run(jobs.claim(scene.queue))
     ENDS[end](scene, sent.id)
@@ -134,7 +134,7 @@ def test_every_end_frees_the_key(scene: Scene, end: str) -> None:
 
 
 @pytest.mark.parametrize("end", ENDS)
-def test_no_end_frees_a_key_that_names_another_job_by_now(scene: Scene, end: str) -> None:
+def test_ending_a_job_keeps_a_dedup_key_now_held_by_another_job(scene: Scene, end: str) -> None:
     sent = send(scene)
     scene.run(jobs.claim(scene.queue))
     other = scene.mint()
@@ -143,7 +143,7 @@ def test_no_end_frees_a_key_that_names_another_job_by_now(scene: Scene, end: str
     assert holder(scene) == other
 
 
-def test_a_key_that_was_given_to_the_removal_is_freed_only_when_it_names_the_job(scene: Scene) -> None:
+def test_remove_job_frees_the_given_dedup_key_only_if_the_job_holds_it(scene: Scene) -> None:
     job_id, orphan = scene.mint(), scene.mint()
     scene.run(jobs.enqueue(scene.queue, job_id, b"p"))
     scene.execute("MSET", f"{scene.keys.base}de:mine", job_id, f"{scene.keys.base}de:orphan", orphan)
@@ -156,7 +156,7 @@ def test_a_key_that_was_given_to_the_removal_is_freed_only_when_it_names_the_job
 
 
 @pytest.mark.parametrize("how", ["gone", "dead", "no job", "empty"])
-def test_a_key_without_a_living_job_is_taken_over(scene: Scene, how: str) -> None:
+def test_dedup_key_of_a_missing_or_dead_job_is_taken_over(scene: Scene, how: str) -> None:
     dead = scene.mint()
     if how == "dead":
         scene.run(jobs.enqueue(scene.queue, dead, b"p"))
@@ -166,14 +166,14 @@ def test_a_key_without_a_living_job_is_taken_over(scene: Scene, how: str) -> Non
     assert (sent.verdict, holder(scene)) == (Admission.ADMITTED, sent.id)
 
 
-def test_a_held_parent_is_a_living_job(scene: Scene) -> None:
+def test_dedup_key_held_by_a_waiting_parent_rejects_duplicates(scene: Scene) -> None:
     parent = scene.mint()
     scene.finish(flows.add(flows.Node(scene.queue, parent, b"p", (flows.Node(scene.queue, scene.mint(), b"c"),))))
     scene.execute("SET", f"{scene.keys.base}de:k", parent)
     assert send(scene) == Admitted(Admission.DUPLICATE, parent)
 
 
-def test_a_reprocessed_job_does_not_take_its_key_from_another_job(scene: Scene) -> None:
+def test_reprocessed_job_does_not_take_its_dedup_key_from_another_job(scene: Scene) -> None:
     first = send(scene)
     scene.run(admin.cancel_job(scene.queue, first.id))
     second = send(scene)
@@ -186,7 +186,7 @@ def test_a_reprocessed_job_does_not_take_its_key_from_another_job(scene: Scene) 
 
 
 @pytest.mark.parametrize("how", ["free", "dead", "gone"])
-def test_a_reprocessed_job_holds_its_key_again_until_its_end(scene: Scene, how: str) -> None:
+def test_reprocessed_job_holds_its_dedup_key_again_until_it_ends(scene: Scene, how: str) -> None:
     first = send(scene, window_ms=HOUR)
     scene.run(admin.cancel_job(scene.queue, first.id))
     other = send(scene, "other").id
@@ -202,7 +202,7 @@ def test_a_reprocessed_job_holds_its_key_again_until_its_end(scene: Scene, how: 
     assert holder(scene) is None
 
 
-def test_a_key_that_names_a_dead_job_still_keeps_its_window_in_its_next_life(scene: Scene) -> None:
+def test_reprocess_keeps_the_ttl_of_a_dedup_key_the_job_still_holds(scene: Scene) -> None:
     first = send(scene)
     scene.run(admin.cancel_job(scene.queue, first.id))
     scene.execute("SET", f"{scene.keys.base}de:k", first.id, "PX", HOUR)
@@ -212,7 +212,7 @@ def test_a_key_that_names_a_dead_job_still_keeps_its_window_in_its_next_life(sce
 
 
 @pytest.mark.leaves_unsound("the key holds what no client of the protocol writes")
-def test_a_dead_job_stays_where_it_is_when_its_key_is_none(scene: Scene) -> None:
+def test_reprocess_fails_when_the_dedup_key_has_the_wrong_type(scene: Scene) -> None:
     first = send(scene)
     scene.run(admin.cancel_job(scene.queue, first.id))
     scene.execute("RPUSH", f"{scene.keys.base}de:k", "x")
@@ -220,7 +220,7 @@ def test_a_dead_job_stays_where_it_is_when_its_key_is_none(scene: Scene) -> None
     assert scene.places(first.id) == ["dead"]
 
 
-def test_a_window_ends_while_the_job_lives(scene: Scene) -> None:
+def test_dedup_window_can_expire_while_the_job_is_still_pending(scene: Scene) -> None:
     before = scene.now_ms()
     first = send(scene, window_ms=HOUR)
     assert before + HOUR <= scene.execute("PEXPIRETIME", f"{scene.keys.base}de:k") <= scene.now_ms() + HOUR
@@ -234,13 +234,13 @@ def test_a_window_ends_while_the_job_lives(scene: Scene) -> None:
     assert 0 < scene.execute("PTTL", f"{scene.keys.base}de:k") <= HOUR
 
 
-def test_a_duplicate_does_not_prolong_the_window(scene: Scene) -> None:
+def test_duplicate_does_not_extend_the_dedup_window(scene: Scene) -> None:
     send(scene, window_ms=HOUR)
     send(scene, window_ms=10 * HOUR, replace=True)
     assert scene.execute("PTTL", f"{scene.keys.base}de:k") <= HOUR
 
 
-def test_a_refused_admission_leaves_the_key_alone(scene: Scene) -> None:
+def test_rejected_admit_does_not_take_the_dedup_key(scene: Scene) -> None:
     call = admit(scene.queue, scene.mint(), b"p", delay_ms=5, dedup=Dedup("k"))
     assert isinstance(scene.refusal(with_args(call, {0: "ORD0NgWEfAEJfs"})), KindError)
     for changes in ({3: "-1"}, {3: "x"}, {2: "at", 3: "x"}):
@@ -248,7 +248,7 @@ def test_a_refused_admission_leaves_the_key_alone(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("key", ["", "a\nb", None, 5, b"k", "\ud800"])
-def test_a_key_that_is_no_name(key: Any) -> None:
+def test_invalid_dedup_key_is_rejected(key: Any) -> None:
     with pytest.raises(InvalidInputError, match="deduplication key"):
         admit("q", "JOB0NgWEfAEJfs", b"p", dedup=Dedup(key))
     if key != "":
@@ -257,6 +257,6 @@ def test_a_key_that_is_no_name(key: Any) -> None:
 
 
 @pytest.mark.parametrize("window", [0, -1, 1.5, "5", True, 2**53])
-def test_a_window_that_is_none(window: Any) -> None:
+def test_invalid_dedup_window_is_rejected(window: Any) -> None:
     with pytest.raises(InvalidInputError, match="window_ms"):
         admit("q", "JOB0NgWEfAEJfs", b"p", dedup=Dedup("k", window_ms=window))

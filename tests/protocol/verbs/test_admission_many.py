@@ -31,7 +31,7 @@ def many(scene: Scene, ids: Sequence[str], given: Sequence[Options]) -> Call[tup
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_it_answers_and_stores_what_single_calls_do(scene: Scene, seed: int) -> None:
+def test_admit_many_is_equivalent_to_single_admit_calls(scene: Scene, seed: int) -> None:
     random = Random(seed)
     ids = random.choices(scene.minter.mint_many(40), k=30)
     given = [options(random.choice([None, *GROUPS]), random.choice([None, None, 5])) for _ in ids]
@@ -54,7 +54,7 @@ def test_it_answers_and_stores_what_single_calls_do(scene: Scene, seed: int) -> 
     assert outcomes[0] == outcomes[1]
 
 
-def test_it_wakes_a_worker_for_each_claimable_job_and_for_a_new_first_time(scene: Scene) -> None:
+def test_admit_many_pushes_a_wake_per_claimable_job_and_for_a_new_earliest_job(scene: Scene) -> None:
     scene.run(lanes.limit(scene.queue, GROUPS[0], 2))
     given = [options(GROUPS[0])] * 3 + [options(GROUPS[1])] * 3 + [options(delay_ms=HOUR)] * 2
     before = scene.runner.now_ms()
@@ -66,7 +66,7 @@ def test_it_wakes_a_worker_for_each_claimable_job_and_for_a_new_first_time(scene
     assert scene.tokens() == 6
 
 
-def test_a_refused_job_leaves_nothing_and_stops_no_other(scene: Scene) -> None:
+def test_rejected_job_writes_nothing_and_does_not_affect_the_rest_of_the_batch(scene: Scene) -> None:
     broken = f"{scene.keys.base}g:{GROUPS[0]}:pending"
     scene.execute("SET", broken, "not a set")
     ids = scene.minter.mint_many(4)
@@ -97,7 +97,7 @@ def keys_in_use(scene: Scene, ids: Sequence[str]) -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_with_deduplication_keys_it_answers_and_stores_what_single_calls_do(scene: Scene, seed: int) -> None:
+def test_admit_many_with_dedup_keys_is_equivalent_to_single_admit_calls(scene: Scene, seed: int) -> None:
     random, holders, ids = Random(seed), scene.minter.mint_many(5), scene.minter.mint_many(40)
     names = ["running", "cancelling", "waiting", "expired", "throttled", "gone", "free", 'é "\\ 🙂', *"abcdef"]
     given = [options(random.choice([None, GROUPS[0]]), random.choice([None, None, 5])) for _ in ids]
@@ -124,7 +124,7 @@ def test_with_deduplication_keys_it_answers_and_stores_what_single_calls_do(scen
     scene.execute("FLUSHDB")  # the key of the job that is gone
 
 
-def test_a_key_of_the_wrong_type_refuses_only_its_job(scene: Scene) -> None:
+def test_wrong_type_dedup_key_rejects_only_its_job(scene: Scene) -> None:
     scene.execute("HSET", scene.keys.dedup("broken"), "not", "a string")
     ids = scene.minter.mint_many(2)
     packed = [admission.with_key(b"{}", admission.Dedup(key)) for key in ("broken", "sound")]

@@ -37,7 +37,7 @@ def busy(scene: Scene) -> None:
     scene.run(admin.add_log(q, enqueue(scene), "line"))
 
 
-def test_a_sound_queue_has_no_breach(scene: Scene) -> None:
+def test_audit_of_a_consistent_queue_finds_and_changes_nothing(scene: Scene) -> None:
     assert found(scene) == []
     busy(scene)
     before = scene.dump()
@@ -46,7 +46,7 @@ def test_a_sound_queue_has_no_breach(scene: Scene) -> None:
 
 
 @pytest.mark.slow
-def test_a_large_queue_is_gone_through_in_steps(scene: Scene) -> None:
+def test_audit_finds_rowless_ids_in_a_large_queue(scene: Scene) -> None:
     scene.run(jobs.enqueue_many(scene.queue, [(i, b"p") for i in scene.minter.mint_many(3_000)]))
     ghosts = {scene.ghost("pending") for _ in range(3)}
     scene.run(jobs.claim_many(scene.queue, 1_500))
@@ -170,7 +170,7 @@ OF_A_JOB: dict[str, tuple[Callable[[Scene], str], str]] = {
 
 @pytest.mark.leaves_unsound("a breach of every kind")
 @pytest.mark.parametrize("name", OF_A_JOB)
-def test_a_breach_of_a_job_is_found(scene: Scene, name: str) -> None:
+def test_audit_finds_each_kind_of_inconsistent_job(scene: Scene, name: str) -> None:
     busy(scene)
     make, what = OF_A_JOB[name]
     subject = make(scene)
@@ -223,7 +223,7 @@ OF_LANE_COUNTS: dict[str, tuple[Callable[[Scene], Any], str]] = {
 
 
 @pytest.mark.parametrize("name", OF_LANE_COUNTS)
-def test_a_breach_of_the_counts_is_found_and_mended(scene: Scene, name: str) -> None:
+def test_audit_finds_and_repairs_wrong_lane_counts_and_ring_entries(scene: Scene, name: str) -> None:
     busy(scene)
     scene.drop_tokens()
     spoil, what = OF_LANE_COUNTS[name]
@@ -236,7 +236,7 @@ def test_a_breach_of_the_counts_is_found_and_mended(scene: Scene, name: str) -> 
     scene.drop_tokens()
 
 
-def test_a_lane_that_is_named_nowhere_any_more_is_found_by_its_key(scene: Scene) -> None:
+def test_audit_finds_a_lane_missing_from_the_ring_by_its_key(scene: Scene) -> None:
     ids = [enqueue(scene, A) for _ in range(3)]
     scene.execute("DEL", scene.keys.ring)
     scene.drop_tokens()
@@ -246,7 +246,7 @@ def test_a_lane_that_is_named_nowhere_any_more_is_found_by_its_key(scene: Scene)
     assert [job.id for job in scene.run(jobs.claim_many(scene.queue, 9)).jobs] == ids
 
 
-def test_mending_leaves_the_turn_of_the_others_as_it_was(scene: Scene) -> None:
+def test_ring_repair_keeps_the_order_of_other_lanes(scene: Scene) -> None:
     for group in (A, B, C):
         enqueue(scene, group)
     scene.execute("LREM", scene.keys.ring, 0, B)
@@ -254,7 +254,7 @@ def test_mending_leaves_the_turn_of_the_others_as_it_was(scene: Scene) -> None:
     assert scene.snapshot().ring == [A, C, B]
 
 
-def test_a_lane_that_wrong_counts_had_closed_opens_when_they_are_mended(scene: Scene) -> None:
+def test_repairing_a_wrong_active_count_unblocks_the_lane(scene: Scene) -> None:
     scene.run(lanes.limit(scene.queue, A, 2))
     scene.execute("HSET", scene.keys.gactive, A, 2)
     job_id = enqueue(scene, A)
@@ -266,13 +266,13 @@ def test_a_lane_that_wrong_counts_had_closed_opens_when_they_are_mended(scene: S
     assert job.id == job_id
 
 
-def test_what_is_no_job_of_ours_is_left_alone(scene: Scene) -> None:
+def test_audit_ignores_rows_with_a_non_job_id(scene: Scene) -> None:
     scene.execute("HSET", scene.keys.job_prefix + "ORD0NgWEfAEJfs", "state", "pending")
     assert found(scene) == []
     scene.execute("DEL", scene.keys.job_prefix + "ORD0NgWEfAEJfs")
 
 
-def test_a_name_with_every_sign_of_a_pattern_audits_itself_only(scene: Scene) -> None:
+def test_queue_name_with_glob_characters_audits_only_that_queue(scene: Scene) -> None:
     odd = Scene(scene.runner, scene.queue + "*?[a-z]\\^")
     for each in (scene, odd):
         enqueue(each, A)
@@ -285,6 +285,6 @@ def test_a_name_with_every_sign_of_a_pattern_audits_itself_only(scene: Scene) ->
 
 
 @pytest.mark.parametrize("queue", ["", "a b", None])
-def test_a_queue_that_is_none(queue: Any) -> None:
+def test_audit_rejects_an_invalid_queue_name(queue: Any) -> None:
     with pytest.raises(QueueNameError):
         audit.audit(queue)

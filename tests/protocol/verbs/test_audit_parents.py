@@ -29,7 +29,7 @@ def lose(scene: Scene, each: Node) -> None:
     scene.execute("ZREM", scene.keys.pending, each.id)
 
 
-def test_children_that_are_lost_in_the_queue(scene: Scene) -> None:
+def test_audit_reports_a_parent_with_lost_children_in_the_same_queue(scene: Scene) -> None:
     children = [node(scene) for _ in range(3)]
     root = node(scene, *children)
     add(scene, root)
@@ -41,7 +41,7 @@ def test_children_that_are_lost_in_the_queue(scene: Scene) -> None:
     assert found(scene) == held(root, 3, 0)
 
 
-def test_children_that_are_lost_in_another_queue(scene: Scene, other: Scene, third: Scene) -> None:
+def test_audit_reports_a_parent_with_lost_children_in_another_queue(scene: Scene, other: Scene, third: Scene) -> None:
     near, far = node(other), node(third)
     root = node(scene, near, far, node(scene))
     add(scene, root)
@@ -53,14 +53,14 @@ def test_children_that_are_lost_in_another_queue(scene: Scene, other: Scene, thi
     assert found(other) == found(third) == []
 
 
-def test_a_queue_whose_keys_were_lost_with_the_children_in_it(scene: Scene, other: Scene) -> None:
+def test_audit_reports_a_parent_whose_child_queue_was_deleted(scene: Scene, other: Scene) -> None:
     root = node(scene, node(other), node(other))
     add(scene, root)
     other.execute("DEL", *other.execute("KEYS", f"{other.keys.base}*"))
     assert found(scene) == held(root, 2, 0)
 
 
-def test_a_flow_whose_caller_died_between_two_calls(scene: Scene, other: Scene, third: Scene) -> None:
+def test_audit_reports_a_partly_added_flow_until_it_is_added_again(scene: Scene, other: Scene, third: Scene) -> None:
     root = node(scene, node(other), node(third))
     add_in_part(scene, root, 2)
     assert found(scene) == held(root, 2, 1)
@@ -68,7 +68,7 @@ def test_a_flow_whose_caller_died_between_two_calls(scene: Scene, other: Scene, 
     assert found(scene) == []
 
 
-def test_many_children(scene: Scene, other: Scene) -> None:
+def test_audit_detects_one_lost_child_among_2300(scene: Scene, other: Scene) -> None:
     children = [node(other) for _ in range(2_300)]
     root = node(scene, *children)
     add(scene, root)
@@ -77,7 +77,7 @@ def test_many_children(scene: Scene, other: Scene) -> None:
     assert found(scene) == held(root, 2_300, 2_299)
 
 
-def test_a_child_counts_no_more_once_it_is_recorded_whatever_its_row_does(scene: Scene, other: Scene) -> None:
+def test_audit_does_not_count_an_already_recorded_dead_child_as_outstanding(scene: Scene, other: Scene) -> None:
     for queue_scene in (scene, other):
         ignored, lost = node(queue_scene, dies=OnDeath.IGNORE), node(queue_scene)
         root = node(scene, ignored, lost)
@@ -92,7 +92,7 @@ def test_a_child_counts_no_more_once_it_is_recorded_whatever_its_row_does(scene:
         scene.run(admin.remove_job(scene.queue, root.id))
 
 
-def test_a_signal_in_an_outbox_stands_for_its_child(scene: Scene, other: Scene) -> None:
+def test_child_with_a_notice_in_the_outbox_is_not_reported_as_lost(scene: Scene, other: Scene) -> None:
     done, ignored = node(other), node(other, dies=OnDeath.IGNORE)
     begun(scene, done, ignored, node(scene), at=other)
     finish(other, done, b"\0r\0")
@@ -102,7 +102,7 @@ def test_a_signal_in_an_outbox_stands_for_its_child(scene: Scene, other: Scene) 
     assert found(scene) == []
 
 
-def test_a_signal_that_is_lost(scene: Scene, other: Scene) -> None:
+def test_audit_reports_a_parent_whose_child_notice_was_lost(scene: Scene, other: Scene) -> None:
     child = node(other)
     root = begun(scene, child, at=other)
     finish(other, child)
@@ -118,7 +118,7 @@ GONE: dict[str, Callable[[Scene, Node], Any]] = {
 
 @pytest.mark.parametrize("how", GONE)
 @pytest.mark.parametrize("elsewhere", [False, True])
-def test_a_parent_that_is_reprocessed_after_its_dead_child_was_removed(
+def test_deleting_the_dead_child_of_a_reprocessed_parent_leaves_no_violation(
     scene: Scene, other: Scene, how: str, elsewhere: bool
 ) -> None:
     queue_scene = other if elsewhere else scene
@@ -135,7 +135,7 @@ def test_a_parent_that_is_reprocessed_after_its_dead_child_was_removed(
     assert found(scene) == []
 
 
-def test_a_job_that_has_taken_a_childs_id_is_none(scene: Scene) -> None:
+def test_job_that_reused_a_child_id_is_not_counted_as_the_child(scene: Scene) -> None:
     child = node(scene)
     root = node(scene, child)
     add(scene, root)
@@ -144,7 +144,7 @@ def test_a_job_that_has_taken_a_childs_id_is_none(scene: Scene) -> None:
     assert found(scene) == held(root, 1, 0)
 
 
-def test_parents_of_the_same_id_in_two_queues_are_two(scene: Scene, other: Scene) -> None:
+def test_parents_with_the_same_id_in_two_queues_are_audited_separately(scene: Scene, other: Scene) -> None:
     child = node(scene)
     add(scene, node(scene, child))
     root = Node(other.queue, scene.mint(), "p", (node(scene),))
@@ -157,7 +157,7 @@ def test_parents_of_the_same_id_in_two_queues_are_two(scene: Scene, other: Scene
     assert found(other) == []
 
 
-def test_a_queue_without_such_parents_looks_at_no_other(scene: Scene, other: Scene) -> None:
+def test_audit_reads_no_other_queue_when_all_children_are_local(scene: Scene, other: Scene) -> None:
     add(scene, node(scene, node(scene)))
     add(scene, node(other, node(other)))
     verbs: list[str] = []

@@ -37,7 +37,7 @@ OF_QUEUE = {
 
 
 @pytest.mark.parametrize(("name", "kind"), [(name, kind) for kind, names in OF_QUEUE.items() for name in names])
-def test_a_key_of_another_type_is_named_and_the_rest_is_looked_at(scene: Scene, name: str, kind: str) -> None:
+def test_audit_reports_a_wrong_type_key_and_checks_the_rest(scene: Scene, name: str, kind: str) -> None:
     enqueue(scene)
     enqueue(scene, A)
     enqueue(scene, B)
@@ -56,7 +56,7 @@ def test_a_key_of_another_type_is_named_and_the_rest_is_looked_at(scene: Scene, 
     assert scene.execute("TYPE", scene.keys.base + name) in (is_now, is_now.encode())
 
 
-def test_other_lanes_are_mended_beside_one_of_another_type(scene: Scene) -> None:
+def test_audit_repairs_other_lanes_when_one_has_the_wrong_type(scene: Scene) -> None:
     for group in (A, B):
         enqueue(scene, group)
     spoil(scene, f"g:{A}:pending")
@@ -65,7 +65,7 @@ def test_other_lanes_are_mended_beside_one_of_another_type(scene: Scene) -> None
     assert [scene.execute("LRANGE", scene.keys.ring, 0, -1)] == [[B.encode()]]
 
 
-def test_a_row_of_another_type_that_no_set_names_is_found(scene: Scene) -> None:
+def test_audit_finds_a_wrong_type_row_that_is_in_no_set(scene: Scene) -> None:
     job_id = scene.mint()
     spoil(scene, f"job:{job_id}")
     assert found(scene) == [Breach(job_id, "wrong type: its row is a string, not a hash")]
@@ -78,7 +78,7 @@ def family(scene: Scene) -> tuple[str, str]:
 
 
 @pytest.mark.parametrize("book", ["dependencies", "processed", "failed", "unsuccessful"])
-def test_a_book_of_another_type_is_its_parents_breach(scene: Scene, book: str) -> None:
+def test_wrong_type_parent_subkey_is_reported_for_the_parent(scene: Scene, book: str) -> None:
     parent, _ = family(scene)
     is_now = spoil(scene, f"job:{parent}:{book}")
     kind = "string" if book == "dependencies" else "hash"
@@ -91,7 +91,7 @@ def die_untold(scene: Scene, child: str) -> None:
     scene.execute("HSET", scene.keys.job(child), "state", "dead")
 
 
-def test_a_parent_that_was_never_told_of_a_death_is_found(scene: Scene) -> None:
+def test_audit_finds_a_parent_never_notified_of_a_dead_child(scene: Scene) -> None:
     parent, child = family(scene)
     assert found(scene) == []
     die_untold(scene, child)
@@ -99,21 +99,21 @@ def test_a_parent_that_was_never_told_of_a_death_is_found(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("book", ["processed", "failed", "unsuccessful"])
-def test_a_parent_that_has_the_death_on_record_was_told(scene: Scene, book: str) -> None:
+def test_parent_that_recorded_the_dead_child_is_not_reported_as_unnotified(scene: Scene, book: str) -> None:
     parent, child = family(scene)
     die_untold(scene, child)
     scene.execute("HSET", scene.keys.job(parent) + f":{book}", child, "e")
     assert [breach.what for breach in found(scene) if "never told" in breach.what] == []
 
 
-def test_a_signal_that_may_lie_in_the_outbox_is_waited_for(scene: Scene) -> None:
+def test_dead_child_whose_notice_may_be_in_the_outbox_is_not_reported(scene: Scene) -> None:
     _, child = family(scene)
     scene.execute("HSET", scene.keys.job(child), "parent_queue", scene.queue)
     die_untold(scene, child)
     assert found(scene) == []
 
 
-def test_a_death_that_ours_told_is_no_breach(scene: Scene) -> None:
+def test_normally_propagated_child_death_is_not_a_violation(scene: Scene) -> None:
     parent, child = family(scene)
     job = scene.run(jobs.claim(scene.queue))
     assert job is not None

@@ -40,7 +40,7 @@ def notes(scene: Scene) -> list[OwedCallback]:
 
 
 @pytest.mark.parametrize("group", [None, A], ids=["flat", "lane"])
-def test_a_completion_admits_its_callback(scene: Scene, group: str | None) -> None:
+def test_complete_enqueues_its_callback(scene: Scene, group: str | None) -> None:
     job_id, then = make_active(scene, group=group), next_one(scene)
     scene.execute("DEL", scene.keys.wake)
     assert scene.run(jobs.complete(scene.queue, job_id, 1, then=then)) is Completion.RETIRED
@@ -53,7 +53,7 @@ def test_a_completion_admits_its_callback(scene: Scene, group: str | None) -> No
     assert scene.execute("LLEN", scene.keys.wake) == 1
 
 
-def test_a_completion_that_is_sent_again_admits_nothing_more(scene: Scene) -> None:
+def test_repeated_complete_does_not_enqueue_the_callback_again(scene: Scene) -> None:
     job_id, then = make_active(scene), next_one(scene)
     settle = jobs.complete(scene.queue, job_id, 1, then=then)
     assert scene.run(settle) is Completion.RETIRED
@@ -64,7 +64,7 @@ def test_a_completion_that_is_sent_again_admits_nothing_more(scene: Scene) -> No
     assert pending(scene) == []
 
 
-def test_a_refused_completion_admits_nothing(scene: Scene) -> None:
+def test_complete_with_a_stale_token_enqueues_no_callback(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.execute("ZADD", scene.keys.active, PAST, job_id)
     scene.run(jobs.reap(scene.queue))
@@ -74,7 +74,7 @@ def test_a_refused_completion_admits_nothing(scene: Scene) -> None:
     assert pending(scene) == []
 
 
-def test_a_child_whose_parent_is_elsewhere_says_that_a_signal_lies_in_the_outbox(scene: Scene, other: Scene) -> None:
+def test_completing_a_cross_queue_child_returns_signalled_and_enqueues_the_callback(scene: Scene, other: Scene) -> None:
     child = Node(other.queue, other.mint(), b"c")
     scene.finish(flows.add(Node(scene.queue, scene.mint(), b"p", (child,))))
     scene.run(jobs.claim(other.queue))
@@ -83,7 +83,7 @@ def test_a_child_whose_parent_is_elsewhere_says_that_a_signal_lies_in_the_outbox
     assert pending(other) == [then.id]
 
 
-def test_a_failure_is_followed_at_every_attempt_and_the_death_by_both(scene: Scene) -> None:
+def test_retry_enqueues_the_failure_callback_each_time_and_at_death_once(scene: Scene) -> None:
     job_id, failed, dead = make_active(scene), next_one(scene), next_one(scene)
     more = jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=2, error="e", then=failed, at_death=dead)
     assert scene.run(more) is RetryReply.SCHEDULED
@@ -100,7 +100,7 @@ def test_a_failure_is_followed_at_every_attempt_and_the_death_by_both(scene: Sce
     assert len(pending(scene)) == 2
 
 
-def test_a_failure_without_a_callback_leaves_room_for_that_of_the_death(scene: Scene) -> None:
+def test_at_death_callback_is_enqueued_without_a_failure_callback(scene: Scene) -> None:
     job_id, dead = make_active(scene, ASKS), next_one(scene)
     end = jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="e", at_death=dead)
     assert scene.run(end) is RetryReply.DEAD
@@ -108,7 +108,7 @@ def test_a_failure_without_a_callback_leaves_room_for_that_of_the_death(scene: S
     assert notes(scene) == []  # what the holder admits is not owed as well
 
 
-def test_its_callback_must_be_a_job_and_is_refused_before_anything_is_written(scene: Scene) -> None:
+def test_callback_with_a_non_job_id_is_rejected_before_any_write(scene: Scene) -> None:
     job_id, then = make_active(scene), next_one(scene)
     before = scene.snapshot()
     complete = jobs.complete(scene.queue, job_id, 1, then=then)
@@ -143,7 +143,7 @@ DEATHS: dict[str, Callable[[Scene, str], None]] = {"sweep": lapse, "cancel": can
 
 @pytest.mark.parametrize("group", [None, A], ids=["flat", "lane"])
 @pytest.mark.parametrize("death", DEATHS)
-def test_a_death_is_noted_when_the_envelope_asks_for_it(scene: Scene, death: str, group: str | None) -> None:
+def test_death_of_a_job_with_on_dead_records_an_owed_callback(scene: Scene, death: str, group: str | None) -> None:
     job_id = make_active(scene, ASKS, group)
     DEATHS[death](scene, job_id)
     (note,) = notes(scene)
@@ -154,18 +154,18 @@ def test_a_death_is_noted_when_the_envelope_asks_for_it(scene: Scene, death: str
 
 
 @pytest.mark.parametrize("death", DEATHS)
-def test_a_death_that_no_sender_asks_about_is_noted_by_the_name_alone(scene: Scene, death: str) -> None:
+def test_owed_callback_of_a_job_without_on_dead_stores_only_the_job_name(scene: Scene, death: str) -> None:
     DEATHS[death](scene, make_active(scene, TELLS))
     assert [each.payload for each in notes(scene)] == [b'{"v":1,"job":"send"}']
 
 
 @pytest.mark.parametrize("death", DEATHS)
-def test_the_death_of_a_job_of_no_app_is_not_noted(scene: Scene, death: str) -> None:
+def test_death_of_a_job_with_a_raw_payload_records_no_owed_callback(scene: Scene, death: str) -> None:
     DEATHS[death](scene, make_active(scene, b'say "job": "send"'))
     assert notes(scene) == []
 
 
-def test_a_parent_that_dies_of_its_child_is_noted(scene: Scene) -> None:
+def test_parent_failed_by_its_child_records_an_owed_callback(scene: Scene) -> None:
     child = Node(scene.queue, scene.mint(), b"c")
     root = Node(scene.queue, scene.mint(), ASKS, (child,))
     scene.finish(flows.add(root))
@@ -176,7 +176,7 @@ def test_a_parent_that_dies_of_its_child_is_noted(scene: Scene) -> None:
     assert note.error == f"child {child.id} failed: stalled"
 
 
-def test_a_note_is_paid_once(scene: Scene) -> None:
+def test_owed_callback_is_enqueued_only_once(scene: Scene) -> None:
     lapse(scene, make_active(scene, ASKS))
     (entry,) = scene.run(callbacks.owed_callbacks(scene.queue))
     then = next_one(scene)
@@ -187,7 +187,7 @@ def test_a_note_is_paid_once(scene: Scene) -> None:
     assert scene.execute("EXISTS", scene.keys.owed) == 0
 
 
-def test_a_note_that_nothing_follows_is_taken_away(scene: Scene) -> None:
+def test_admit_callback_with_none_removes_the_owed_entry(scene: Scene) -> None:
     lapse(scene, make_active(scene, ASKS))
     (entry,) = scene.run(callbacks.owed_callbacks(scene.queue))
     assert scene.run(callbacks.admit_callback(scene.queue, entry, None))
@@ -195,7 +195,7 @@ def test_a_note_that_nothing_follows_is_taken_away(scene: Scene) -> None:
     assert notes(scene) == []
 
 
-def test_a_note_holds_any_bytes(scene: Scene) -> None:
+def test_owed_callback_preserves_arbitrary_payload_and_error_bytes(scene: Scene) -> None:
     payload = ASKS + bytes(range(256))
     job_id = make_active(scene, payload)
     error = "nul \0 and \N{SNOWMAN}\n"
@@ -207,12 +207,12 @@ def test_a_note_holds_any_bytes(scene: Scene) -> None:
 @pytest.mark.parametrize(
     "entry", [b"", b"x", b"JOB00000000001\0" + b"a\0" * 6, b"JOB00000000001" + b"\0001" * 4 + b"\00099\0e"]
 )
-def test_a_malformed_note_is_told_from_others(entry: bytes) -> None:
+def test_malformed_owed_callback_entry_raises_invalid_input_error(entry: bytes) -> None:
     with pytest.raises(InvalidInputError):
         OwedCallback.of(entry)
 
 
-def test_a_full_server_keeps_what_it_owes(scene: Scene) -> None:
+def test_owed_callback_is_kept_when_the_server_is_full(scene: Scene) -> None:
     lapse(scene, make_active(scene, ASKS))
     (entry,) = scene.run(callbacks.owed_callbacks(scene.queue))
     scene.execute("CONFIG", "SET", "maxmemory", "1")
@@ -225,7 +225,7 @@ def test_a_full_server_keeps_what_it_owes(scene: Scene) -> None:
     assert pending(scene) == []
 
 
-def test_obliterate_takes_the_notes_along(scene: Scene) -> None:
+def test_obliterate_deletes_owed_callbacks(scene: Scene) -> None:
     lapse(scene, make_active(scene, ASKS))
     scene.run(admin.pause_queue(scene.queue))
     scene.finish(admin.obliterate(scene.queue))
@@ -233,7 +233,7 @@ def test_obliterate_takes_the_notes_along(scene: Scene) -> None:
 
 
 @pytest.mark.leaves_unsound("keys of the queue hold what no client of the protocol writes")
-def test_a_list_of_notes_that_is_none_keeps_no_job_from_dying(scene: Scene) -> None:
+def test_job_still_dies_when_the_owed_key_has_the_wrong_type(scene: Scene) -> None:
     job_id = make_active(scene, ASKS)
     scene.execute("SET", scene.keys.owed, "abc")
     lapse(scene, job_id)
@@ -241,7 +241,7 @@ def test_a_list_of_notes_that_is_none_keeps_no_job_from_dying(scene: Scene) -> N
 
 
 @pytest.mark.leaves_unsound("keys of the queue hold what no client of the protocol writes")
-def test_where_nothing_can_be_admitted_nothing_is_settled(scene: Scene) -> None:
+def test_job_stays_active_when_its_callback_cannot_be_enqueued(scene: Scene) -> None:
     job_id, then = make_active(scene), next_one(scene)
     scene.execute("SET", scene.keys.pending, "abc")
     for call in (
@@ -267,6 +267,6 @@ def test_where_nothing_can_be_admitted_nothing_is_settled(scene: Scene) -> None:
         (b'{"v":1,"job":"a\\"b"}', b'"a\\"b"'),
     ],
 )
-def test_only_the_death_of_an_envelope_is_noted(scene: Scene, payload: bytes, name: bytes | None) -> None:
+def test_owed_callback_is_recorded_only_for_envelope_payloads(scene: Scene, payload: bytes, name: bytes | None) -> None:
     scene.run(jobs.retry(scene.queue, make_active(scene, payload), 1, delay_ms=0, max_attempts=1, error="bad"))
     assert [each.payload for each in notes(scene)] == ([b'{"v":1,"job":%b}' % name] if name else [])

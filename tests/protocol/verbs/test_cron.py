@@ -20,7 +20,7 @@ from support.call_runner import Runner, Scene, with_args
 from support.schedule_scenes import HOUR, LINE, again, entry, fire, occurrence, put, waiting
 
 
-def test_a_record_holds_what_is_said_and_nothing_else(scene: Scene) -> None:
+def test_put_stores_only_the_given_schedule_fields(scene: Scene) -> None:
     slot = put(scene)
     assert scene.dump() == {
         scene.keys.cron.encode(): [[b"n", float(slot)]],
@@ -39,7 +39,7 @@ FULL = ScheduleDefinition(
 
 
 @pytest.mark.parametrize("definition", [LINE, FULL, replace(LINE, catch_up="skip")])
-def test_what_is_put_is_read_back(scene: Scene, definition: ScheduleDefinition) -> None:
+def test_schedule_definition_round_trips_through_put(scene: Scene, definition: ScheduleDefinition) -> None:
     slot = put(scene, definition, late_ms=-HOUR)
     found = entry(scene)
     assert (found.kind, found.definition, found.next_ms) == (ScheduleKind.CRON, definition, slot)
@@ -65,7 +65,7 @@ def test_what_is_put_is_read_back(scene: Scene, definition: ScheduleDefinition) 
         )
     ],
 )
-def test_a_record_that_cannot_be_read_leaves_the_timetable_and_stays(scene: Scene, record: dict[str, str]) -> None:
+def test_unreadable_schedule_record_is_unscheduled_but_not_deleted(scene: Scene, record: dict[str, str]) -> None:
     for name, value in {"other": "x", **record}.items():
         scene.execute("HSET", scene.keys.cron + ":n", name, value)
     scene.execute("ZADD", scene.keys.cron, 1, "n")
@@ -78,7 +78,7 @@ def test_a_record_that_cannot_be_read_leaves_the_timetable_and_stays(scene: Scen
     assert scene.run(cron.cancel(scene.queue, "n")) is True
 
 
-def test_a_record_of_another_type_is_parked_and_can_be_put_anew(scene: Scene) -> None:
+def test_wrong_type_schedule_record_is_set_aside_and_can_be_replaced(scene: Scene) -> None:
     scene.execute("SET", scene.keys.cron + ":n", "x")
     scene.execute("ZADD", scene.keys.cron, 1, "n")
     (due,) = scene.run(cron.due(scene.queue, now_ms=5)).cron
@@ -87,7 +87,7 @@ def test_a_record_of_another_type_is_parked_and_can_be_put_anew(scene: Scene) ->
     assert entry(scene).definition == LINE
 
 
-def test_due_gives_both_registries_oldest_first_and_sweeps_strays(scene: Scene) -> None:
+def test_due_returns_repeat_and_cron_schedules_and_drops_names_without_a_record(scene: Scene) -> None:
     put(scene, late_ms=20)
     scene.run(repeat.register(scene.queue, "m", every_ms=HOUR, template=b"t", first_run_ms=scene.now_ms() - 5))
     for kind in ("repeat", "cron"):
@@ -98,7 +98,7 @@ def test_due_gives_both_registries_oldest_first_and_sweeps_strays(scene: Scene) 
     assert [scene.score(kind, "stray") for kind in ("repeat", "cron")] == [None, None]
 
 
-def test_a_turn_admits_moves_and_notes_in_one_step(scene: Scene) -> None:
+def test_fire_enqueues_the_job_advances_the_schedule_and_records_history(scene: Scene) -> None:
     slot = put(scene)
     scene.drop_tokens()
     one = occurrence(scene, slot, b'{"slot_ms":1}', due=slot + 4)
@@ -118,7 +118,7 @@ def test_a_turn_admits_moves_and_notes_in_one_step(scene: Scene) -> None:
     assert (entry(scene).next_ms, scene.tokens()) == (following + 7, 1)
 
 
-def test_a_turn_can_admit_several_or_none(scene: Scene) -> None:
+def test_fire_can_enqueue_several_runs_or_none(scene: Scene) -> None:
     slot = put(scene, late_ms=HOUR)
     assert fire(scene, slot, slot + 1, slot + 2).admitted == 3
     assert waiting(scene) == 3
@@ -127,7 +127,7 @@ def test_a_turn_can_admit_several_or_none(scene: Scene) -> None:
     assert (waiting(scene), entry(scene).history.runs) == (3, 3)
 
 
-def test_the_second_to_fire_has_lost(scene: Scene) -> None:
+def test_second_fire_of_the_same_run_returns_lost(scene: Scene) -> None:
     slot = put(scene)
     read = entry(scene)
     assert fire(scene, slot).verdict is Firing.FIRED
@@ -137,7 +137,7 @@ def test_the_second_to_fire_has_lost(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("change", ["template", "other", "score", "gone", "record"])
-def test_whatever_has_changed_since_it_was_read_fires_nothing(scene: Scene, change: str) -> None:
+def test_fire_returns_lost_if_the_schedule_changed_since_it_was_read(scene: Scene, change: str) -> None:
     slot = put(scene)
     read = entry(scene)
     if change == "score":
@@ -153,20 +153,20 @@ def test_whatever_has_changed_since_it_was_read_fires_nothing(scene: Scene, chan
     scene.run(cron.cancel(scene.queue, "n"))
 
 
-def test_a_fast_host_fires_nothing_early(scene: Scene) -> None:
+def test_fire_before_the_server_due_time_returns_early(scene: Scene) -> None:
     put(scene, late_ms=-60_000)
     before = scene.dump()
     assert fire(scene, scene.now_ms()).verdict is Firing.EARLY
     assert scene.dump() == before
 
 
-def test_no_occurrence_of_a_turn_is_admitted_before_it_is_due(scene: Scene) -> None:
+def test_fire_enqueues_nothing_if_any_run_is_not_yet_due(scene: Scene) -> None:
     slot = put(scene)
     assert fire(scene, slot, scene.now_ms() + 60_000).verdict is Firing.EARLY
     assert waiting(scene) == 0
 
 
-def test_a_slot_that_lies_behind_the_last_one_is_not_admitted_again(scene: Scene) -> None:
+def test_fire_skips_runs_at_or_before_the_last_fired_time(scene: Scene) -> None:
     slot = put(scene)
     fire(scene, slot)
     again(scene)
@@ -174,7 +174,7 @@ def test_a_slot_that_lies_behind_the_last_one_is_not_admitted_again(scene: Scene
     assert entry(scene).history.last_slot_ms == slot + 1
 
 
-def test_an_id_that_is_taken_fires_nothing(scene: Scene) -> None:
+def test_fire_with_a_taken_job_id_returns_duplicate_and_writes_nothing(scene: Scene) -> None:
     slot = put(scene)
     taken, finished = scene.minter.mint_many(2)
     scene.run(jobs.enqueue(scene.queue, taken, b"other"))
@@ -188,14 +188,14 @@ def test_an_id_that_is_taken_fires_nothing(scene: Scene) -> None:
     scene.execute("DEL", scene.keys.job(finished) + ":result")
 
 
-def test_an_occurrence_of_another_kind_is_refused(scene: Scene) -> None:
+def test_fire_rejects_a_non_job_id(scene: Scene) -> None:
     slot = put(scene)
     call = cron.fire(scene.queue, entry(scene), (occurrence(scene, slot),), next_slot_ms=None, next_due_ms=None)
     assert isinstance(scene.refusal(with_args(call, {6: scene.minter.mint("ORD")})), KindError)
 
 
 @pytest.mark.parametrize("place", ["pending", "lane", "scheduled", "retrying", "active", "held"])
-def test_overlap_is_skipped_while_the_last_one_has_not_ended(scene: Scene, place: str) -> None:
+def test_overlap_skip_skips_a_run_while_the_previous_one_is_unfinished(scene: Scene, place: str) -> None:
     group = encode("LAN", 1)
     definition = replace(LINE, overlap="skip", group=group if place == "lane" else "")
     slot = put(scene, definition)
@@ -222,7 +222,7 @@ def test_overlap_is_skipped_while_the_last_one_has_not_ended(scene: Scene, place
 
 
 @pytest.mark.parametrize("end", ["completed", "dead", "removed", "unheard of"])
-def test_overlap_is_not_skipped_once_the_last_one_has_ended(scene: Scene, end: str) -> None:
+def test_overlap_skip_fires_once_the_previous_run_has_ended(scene: Scene, end: str) -> None:
     slot = put(scene, replace(LINE, overlap="skip"))
     fire(scene, slot)
     last = entry(scene).history.last_id
@@ -240,13 +240,13 @@ def test_overlap_is_not_skipped_once_the_last_one_has_ended(scene: Scene, end: s
     assert fire(scene, again(scene)).admitted == 1
 
 
-def test_overlap_is_allowed_unless_it_is_to_be_skipped(scene: Scene) -> None:
+def test_runs_can_overlap_by_default(scene: Scene) -> None:
     fire(scene, put(scene))
     assert fire(scene, again(scene)).admitted == 1
     assert waiting(scene) == 2
 
 
-def test_it_is_over_after_its_last_run(scene: Scene) -> None:
+def test_schedule_ends_after_max_runs(scene: Scene) -> None:
     slot = put(scene, replace(LINE, max_runs=2), late_ms=HOUR)
     fired = fire(scene, slot, slot + 1, slot + 2)
     assert (fired.verdict, fired.next_ms, fired.admitted) == (Firing.FIRED, None, 2)
@@ -254,7 +254,7 @@ def test_it_is_over_after_its_last_run(scene: Scene) -> None:
     assert scene.run(cron.due(scene.queue, now_ms=2**53 - 1)).cron == ()
 
 
-def test_it_is_over_when_there_is_no_next_slot(scene: Scene) -> None:
+def test_schedule_ends_when_it_has_no_next_run(scene: Scene) -> None:
     slot = put(scene)
     one = occurrence(scene, slot)
     call = cron.fire(scene.queue, entry(scene), (one,), next_slot_ms=None, next_due_ms=None)
@@ -262,7 +262,7 @@ def test_it_is_over_when_there_is_no_next_slot(scene: Scene) -> None:
     assert scene.run(jobs.claim_many(scene.queue, 9)).next_at_ms is None
 
 
-def test_occurrences_go_to_their_lane_under_their_key(scene: Scene) -> None:
+def test_runs_use_the_lane_and_dedup_key_of_the_schedule(scene: Scene) -> None:
     lane = lanes.lane_id("acme")
     slot = put(scene, replace(LINE, group=lane, lane="acme", dedup="k"), late_ms=HOUR)
     assert fire(scene, slot, slot + 1).admitted == 1
@@ -278,7 +278,7 @@ def test_occurrences_go_to_their_lane_under_their_key(scene: Scene) -> None:
     assert fire(scene, again(scene)).admitted == 1
 
 
-def test_a_key_can_let_go_after_a_while_or_take_the_newer_payload(scene: Scene) -> None:
+def test_schedule_dedup_supports_a_window_and_payload_replacement(scene: Scene) -> None:
     put(scene, replace(LINE, dedup="k", dedup_ms=60_000, dedup_way="replace"))
     fire(scene, again(scene))
     last = entry(scene).history.last_id
@@ -288,7 +288,7 @@ def test_a_key_can_let_go_after_a_while_or_take_the_newer_payload(scene: Scene) 
     assert scene.row(last)[b"payload"] == b"newer"
 
 
-def test_many_pumps_fire_a_slot_once(scene: Scene, server: Any) -> None:
+def test_concurrent_clients_fire_a_run_only_once(scene: Scene, server: Any) -> None:
     slot = put(scene)
     read, start, verdicts = entry(scene), Barrier(6), []
 

@@ -19,7 +19,7 @@ from support.schedule_scenes import HOUR, LINE, again, entry, fire, look, put, w
 PLAIN = ScheduleDefinition(b"t", every_ms=HOUR)
 
 
-def test_a_name_moves_between_the_registries_and_is_in_one(scene: Scene) -> None:
+def test_put_moves_a_schedule_between_the_repeat_and_cron_registries(scene: Scene) -> None:
     slot = scene.now_ms() + HOUR
     scene.run(repeat.register(scene.queue, "n", every_ms=HOUR, template=b"t", first_run_ms=slot))
     richer = replace(PLAIN, overlap="skip")
@@ -32,7 +32,7 @@ def test_a_name_moves_between_the_registries_and_is_in_one(scene: Scene) -> None
     assert scene.score("repeat", "n") == slot
 
 
-def test_a_put_acts_only_on_what_was_read(scene: Scene) -> None:
+def test_put_writes_nothing_if_the_schedule_changed_since_it_was_read(scene: Scene) -> None:
     nothing = look(scene)
     put(scene)
     before = scene.dump()
@@ -41,7 +41,7 @@ def test_a_put_acts_only_on_what_was_read(scene: Scene) -> None:
     assert scene.dump() == before
 
 
-def test_a_put_keeps_what_has_become_of_it_and_the_fields_of_others(scene: Scene) -> None:
+def test_put_keeps_history_and_unknown_fields(scene: Scene) -> None:
     fire(scene, put(scene, replace(LINE, jitter_ms=5, max_runs=9, owner="shop")))
     scene.execute("HSET", scene.keys.cron + ":n", "theirs", "x")
     past = entry(scene).history
@@ -51,7 +51,7 @@ def test_a_put_keeps_what_has_become_of_it_and_the_fields_of_others(scene: Scene
     assert entry(scene).definition == replace(LINE, template=b"u")
 
 
-def test_a_renamed_one_keeps_its_next_run_and_what_has_become_of_it(scene: Scene) -> None:
+def test_rename_keeps_the_next_run_and_history(scene: Scene) -> None:
     slot = put(scene, replace(LINE, max_runs=9, owner="shop"))
     fire(scene, slot)
     scene.execute("HSET", scene.keys.cron + ":n", "theirs", "x")
@@ -65,7 +65,7 @@ def test_a_renamed_one_keeps_its_next_run_and_what_has_become_of_it(scene: Scene
     assert scene.run(cron.rename(scene.queue, read, "m")) is False
 
 
-def test_a_rename_acts_only_on_what_was_read_and_overwrites_no_other(scene: Scene) -> None:
+def test_rename_refuses_a_stale_entry_or_a_taken_name(scene: Scene) -> None:
     put(scene)
     stale = replace(entry(scene), stamp="0")
     scene.run(repeat.register(scene.queue, "plain", every_ms=HOUR, template=b"t", first_run_ms=5))
@@ -78,7 +78,7 @@ def test_a_rename_acts_only_on_what_was_read_and_overwrites_no_other(scene: Scen
 
 
 @pytest.mark.parametrize("kind", ["repeat", "cron"])
-def test_pausing_keeps_the_slot_and_takes_it_off_the_timetable(scene: Scene, kind: str) -> None:
+def test_paused_schedule_keeps_its_scheduled_time_but_is_never_due(scene: Scene, kind: str) -> None:
     slot = put(scene, PLAIN if kind == "repeat" else LINE)
     assert [scene.run(cron.pause(scene.queue, "n")) for _ in range(2)] == [Paused.PAUSED, Paused.ALREADY]
     found = entry(scene)
@@ -95,7 +95,7 @@ def test_pausing_keeps_the_slot_and_takes_it_off_the_timetable(scene: Scene, kin
     assert [name for name in scene.dump() if b"wake" not in name] == []
 
 
-def test_a_record_of_another_type_is_none_for_every_verb_that_would_use_it(scene: Scene) -> None:
+def test_pause_run_and_fire_treat_a_wrong_type_record_as_missing(scene: Scene) -> None:
     slot = put(scene)
     record = scene.keys.cron + ":n"
     scene.execute("DEL", record)
@@ -111,13 +111,13 @@ def test_a_record_of_another_type_is_none_for_every_verb_that_would_use_it(scene
     assert entry(scene).definition == LINE
 
 
-def test_what_is_not_there_cannot_be_paused_or_cancelled(scene: Scene) -> None:
+def test_missing_schedule_cannot_be_paused_or_cancelled(scene: Scene) -> None:
     assert scene.run(cron.pause(scene.queue, "n")) is Paused.ABSENT
     assert scene.run(cron.cancel(scene.queue, "n")) is False
     assert look(scene).entry is None
 
 
-def test_running_beside_the_timetable_leaves_the_next_run(scene: Scene) -> None:
+def test_manual_run_does_not_change_the_next_run(scene: Scene) -> None:
     put(scene, late_ms=-HOUR)
     read = entry(scene)
     job_id = scene.mint()
@@ -129,7 +129,7 @@ def test_running_beside_the_timetable_leaves_the_next_run(scene: Scene) -> None:
     assert scene.row(job_id)[b"payload"] == b"now"
 
 
-def test_running_beside_the_timetable_honours_the_key_and_works_for_plain_ones(scene: Scene) -> None:
+def test_manual_run_honours_the_dedup_key_and_works_for_repeat_schedules(scene: Scene) -> None:
     put(scene, replace(LINE, dedup="k"))
     fire(scene, again(scene))
     living = entry(scene).history.last_id
@@ -141,7 +141,7 @@ def test_running_beside_the_timetable_honours_the_key_and_works_for_plain_ones(s
     assert waiting(scene) == 2
 
 
-def test_a_plain_fire_takes_a_payload_made_of_the_template_that_is_there(scene: Scene) -> None:
+def test_repeat_fire_uses_the_given_payload_only_if_the_template_matches(scene: Scene) -> None:
     first = scene.now_ms() - 5
     scene.run(repeat.register(scene.queue, "n", every_ms=HOUR, template=b"t", first_run_ms=first))
 
@@ -155,7 +155,7 @@ def test_a_plain_fire_takes_a_payload_made_of_the_template_that_is_there(scene: 
     assert scene.row(job_id)[b"payload"] == b"made"
 
 
-def test_a_wake_is_pushed_when_it_becomes_the_next_of_its_registry(scene: Scene) -> None:
+def test_put_pushes_a_wake_for_the_earliest_schedule_unless_paused(scene: Scene) -> None:
     put(scene, late_ms=-HOUR)
     assert scene.tokens() == 1
     scene.drop_tokens()
@@ -163,7 +163,7 @@ def test_a_wake_is_pushed_when_it_becomes_the_next_of_its_registry(scene: Scene)
     assert scene.tokens() == 0
 
 
-def test_builders_refuse_nonsense(scene: Scene) -> None:
+def test_invalid_schedule_name_or_time_is_rejected(scene: Scene) -> None:
     for build in (
         lambda: cron.look(scene.queue, ""),
         lambda: cron.put(scene.queue, "a\nb", LINE, ScheduleRecords(0, None, None), slot_ms=1, due_ms=1),
@@ -174,7 +174,7 @@ def test_builders_refuse_nonsense(scene: Scene) -> None:
             build()
 
 
-def test_admission_with_options_is_still_what_it_was(scene: Scene) -> None:
+def test_admit_with_delay_lane_and_dedup_key_schedules_the_job(scene: Scene) -> None:
     lane = encode("LAN", 9)
     job_id = scene.mint()
     scene.run(admission.admit(scene.queue, job_id, b"p", delay_ms=HOUR, group=lane, dedup=admission.Dedup("k")))

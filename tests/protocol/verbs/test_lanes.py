@@ -48,7 +48,7 @@ def ring(scene: Scene) -> list[str]:
 # The name of a lane
 
 
-def test_a_text_names_a_lane_by_63_bits_of_its_hash() -> None:
+def test_lane_id_is_63_bits_of_the_sha256_of_the_name() -> None:
     assert lanes.lane_id("acme") == "LAN" + base62.encode(int(sha256(b"acme").hexdigest(), 16) >> 193)
     assert lanes.lane_id("acme") == "LAN5aRRQoeZFSa"
     assert len({lanes.lane_id(str(n)) for n in range(1_000)}) == 1_000
@@ -58,12 +58,12 @@ def test_a_text_names_a_lane_by_63_bits_of_its_hash() -> None:
 
 
 @pytest.mark.parametrize("text", ["", None, 5, b"acme", "a\nb", "\ud800"])
-def test_what_names_no_lane(text: Any) -> None:
+def test_lane_id_rejects_an_invalid_name(text: Any) -> None:
     with pytest.raises(InvalidInputError, match="lane"):
         lanes.lane_id(text)
 
 
-def test_the_text_is_kept_for_people_to_read(scene: Scene) -> None:
+def test_admit_stores_the_first_lane_name_and_requires_a_group_with_it(scene: Scene) -> None:
     for text in ("a", "another"):
         admit = admission.admit(scene.queue, scene.mint(), b"p", group=A, lane_text=text)
         scene.run(admit)
@@ -75,14 +75,14 @@ def test_the_text_is_kept_for_people_to_read(scene: Scene) -> None:
 # Admission
 
 
-def test_a_lane_admission_is_a_flat_one_with_a_group(scene: Scene) -> None:
+def test_lane_enqueue_stores_the_group_and_puts_the_lane_on_the_ring(scene: Scene) -> None:
     job_id = scene.mint()
     assert scene.run(lanes.enqueue(scene.queue, job_id, b"p\0q", A)) is Admission.ADMITTED
     assert scene.row(job_id) == {b"state": b"pending", b"attempts": b"0", b"payload": b"p\0q", b"group": A.encode()}
     assert (scene.places(job_id), ring(scene), scene.tokens()) == ([f"g:{A}:pending"], [A], 1)
 
 
-def test_an_admission_again_changes_nothing(scene: Scene) -> None:
+def test_duplicate_lane_enqueue_changes_nothing(scene: Scene) -> None:
     (job_id,) = fill(scene, A, 1)
     before = scene.dump()
     for group in (A, B):
@@ -90,7 +90,7 @@ def test_an_admission_again_changes_nothing(scene: Scene) -> None:
     assert scene.dump() == before
 
 
-def test_a_kept_result_is_a_receipt_in_a_lane_too(scene: Scene) -> None:
+def test_lane_enqueue_reports_duplicate_while_a_result_is_stored(scene: Scene) -> None:
     (job_id,) = fill(scene, A, 1)
     claim(scene)
     scene.run(jobs.complete(scene.queue, job_id, 1, result_ttl_ms=60_000))
@@ -98,12 +98,12 @@ def test_a_kept_result_is_a_receipt_in_a_lane_too(scene: Scene) -> None:
     assert claim(scene) is None
 
 
-def test_an_id_of_another_kind_is_refused_before_the_first_write(scene: Scene) -> None:
+def test_non_job_id_is_rejected_before_any_write(scene: Scene) -> None:
     call = lanes.enqueue(scene.queue, scene.mint(), b"p", A)
     assert isinstance(scene.refusal(with_args(call, {0: "ORD0NgWEfAEJfs"})), KindError)
 
 
-def test_a_scheduled_job_of_a_lane_goes_there_when_it_is_due(scene: Scene) -> None:
+def test_scheduled_lane_job_is_promoted_into_its_lane(scene: Scene) -> None:
     job_id = scene.mint()
     admitted = scene.run(admission.admit(scene.queue, job_id, b"p", group=A, delay_ms=HOUR))
     assert admitted == admission.Admitted(Admission.SCHEDULED, job_id)
@@ -118,13 +118,13 @@ def test_a_scheduled_job_of_a_lane_goes_there_when_it_is_due(scene: Scene) -> No
 # Turns
 
 
-def test_lanes_take_turns_in_mint_order(scene: Scene) -> None:
+def test_claims_alternate_between_lanes_in_id_order(scene: Scene) -> None:
     a, b = fill(scene, A, 3), fill(scene, B, 2)
     assert [claim(scene) for _ in range(6)] == [a[0], b[0], a[1], b[1], a[2], None]
     assert ring(scene) == []
 
 
-def test_a_claim_says_what_it_took(scene: Scene) -> None:
+def test_lane_claim_returns_the_job_fields_and_marks_it_active(scene: Scene) -> None:
     (job_id,) = fill(scene, A, 1)
     now = scene.now_ms()
     job = scene.run(lanes.claim(scene.queue, lease_ms=HOUR))
@@ -135,7 +135,7 @@ def test_a_claim_says_what_it_took(scene: Scene) -> None:
     assert scene.snapshot().gactive == {A: b"1"}
 
 
-def test_an_entry_that_cannot_be_served_is_taken_off_and_the_next_is_tried(scene: Scene) -> None:
+def test_claim_removes_empty_and_paused_lanes_from_the_ring_and_takes_the_next(scene: Scene) -> None:
     (of_b,) = fill(scene, B, 1)
     fill(scene, C, 1)
     scene.execute("SADD", scene.keys.paused, C)
@@ -145,13 +145,13 @@ def test_an_entry_that_cannot_be_served_is_taken_off_and_the_next_is_tried(scene
     assert ring(scene) == []
 
 
-def test_once_round_and_no_further(scene: Scene) -> None:
+def test_claim_returns_none_and_clears_a_ring_of_empty_lanes(scene: Scene) -> None:
     scene.execute("RPUSH", scene.keys.ring, A, B)
     assert claim(scene) is None
     assert ring(scene) == []
 
 
-def test_flat_work_and_lanes_wait_for_no_more_than_a_claim_of_each(scene: Scene) -> None:
+def test_claims_rotate_fairly_between_lanes_and_jobs_without_a_lane(scene: Scene) -> None:
     seats = {group: fill(scene, group, 8) for group in (A, B, C)}
     flat = scene.minter.mint_many(8)
     scene.run(jobs.enqueue_many(scene.queue, [(i, b"p") for i in flat]))
@@ -166,7 +166,7 @@ def test_flat_work_and_lanes_wait_for_no_more_than_a_claim_of_each(scene: Scene)
         assert all(after - before <= 4 for before, after in pairwise(turns))
 
 
-def test_a_lane_claim_leaves_flat_work_and_its_tokens_alone(scene: Scene) -> None:
+def test_lane_claim_ignores_jobs_without_a_lane_and_keeps_their_wakes(scene: Scene) -> None:
     scene.run(jobs.enqueue(scene.queue, scene.mint(), b"p"))
     assert claim(scene) is None
     assert scene.tokens() == 1
@@ -183,7 +183,7 @@ def test_a_lane_claim_leaves_flat_work_and_its_tokens_alone(scene: Scene) -> Non
         (1, 5, 4, 0, 1),
     ],
 )
-def test_a_weighted_turn(
+def test_weighted_claim_takes_up_to_weight_jobs_within_the_lane_limit(
     scene: Scene, weight: int | None, depth: int, limit: int | None, active: int, served: int
 ) -> None:
     fill(scene, A, active)
@@ -200,7 +200,7 @@ def test_a_weighted_turn(
     assert turn(scene) == other
 
 
-def test_a_weighted_turn_stops_at_the_queues_ceiling_and_rate(scene: Scene) -> None:
+def test_weighted_claim_respects_queue_concurrency_rate_and_pause(scene: Scene) -> None:
     ids = fill(scene, A, 9)
     scene.run(lanes.weight(scene.queue, A, 9))
     scene.run(admin.set_ceiling(scene.queue, 2))
@@ -215,14 +215,14 @@ def test_a_weighted_turn_stops_at_the_queues_ceiling_and_rate(scene: Scene) -> N
     assert scene.run(lanes.claim_weighted(scene.queue)).idle is Idle.PAUSED
 
 
-def test_a_default_weight_spans_claims_and_yields_to_a_lanes_own(scene: Scene) -> None:
+def test_default_weight_applies_across_claims_unless_the_lane_sets_a_weight(scene: Scene) -> None:
     a, b = fill(scene, A, 6), fill(scene, B, 2)
     scene.run(lanes.weight(scene.queue, B, 1))
     call = lanes.with_default_weight(jobs.claim_many(scene.queue, 2), 3)
     assert [job.id for _ in range(4) for job in scene.run(call).jobs] == [*a[:3], b[0], *a[3:], b[1]]
 
 
-def test_a_default_weight_gives_flat_jobs_as_long_a_turn_as_a_lane(scene: Scene) -> None:
+def test_default_weight_also_applies_to_jobs_without_a_lane(scene: Scene) -> None:
     fill(scene, A, 6)
     enqueue(scene, 6)
     claims = scene.run(lanes.with_default_weight(jobs.claim_many(scene.queue, 11), 3))
@@ -244,7 +244,7 @@ def test_a_paused_lane_keeps_its_backlog(scene: Scene) -> None:
     assert [claim(scene) for _ in range(4)] == ids + late
 
 
-def test_a_lane_that_was_not_paused_wakes_nobody_when_it_is_resumed(scene: Scene) -> None:
+def test_resuming_an_unpaused_lane_pushes_no_wake(scene: Scene) -> None:
     fill(scene, A, 2)
     scene.run(lanes.resume(scene.queue, A))
     assert (ring(scene), scene.tokens()) == ([A], 0)
@@ -256,7 +256,7 @@ def test_a_lane_can_be_paused_before_its_first_job(scene: Scene) -> None:
     assert (claim(scene), ring(scene)) == (None, [])
 
 
-def test_a_lane_at_its_limit_opens_when_a_job_leaves_active(scene: Scene) -> None:
+def test_lane_at_its_limit_is_unblocked_when_a_job_completes(scene: Scene) -> None:
     scene.run(lanes.limit(scene.queue, A, 1))
     first, second, third = fill(scene, A, 3)
     assert [claim(scene), claim(scene)] == [first, None]
@@ -267,7 +267,7 @@ def test_a_lane_at_its_limit_opens_when_a_job_leaves_active(scene: Scene) -> Non
     assert (claim(scene), scene.execute("EXISTS", scene.keys.glimit)) == (third, 0)
 
 
-def test_a_limit_below_what_is_active_parks_the_lane_until_enough_have_left(scene: Scene) -> None:
+def test_limit_below_the_active_count_blocks_the_lane_until_enough_jobs_complete(scene: Scene) -> None:
     ids = fill(scene, A, 5)
     for _ in range(3):
         claim(scene)
@@ -280,7 +280,7 @@ def test_a_limit_below_what_is_active_parks_the_lane_until_enough_have_left(scen
 
 
 @pytest.mark.parametrize(("before", "after", "tokens"), [(2, 5, 3), (2, 3, 1), (2, None, 7), (5, 2, 0), (None, 3, 0)])
-def test_a_new_limit_wakes_for_what_it_lets_in(
+def test_raising_a_lane_limit_pushes_a_wake_per_unblocked_job(
     scene: Scene, before: int | None, after: int | None, tokens: int
 ) -> None:
     scene.run(lanes.limit(scene.queue, A, before))
@@ -290,7 +290,7 @@ def test_a_new_limit_wakes_for_what_it_lets_in(
     assert scene.tokens() == tokens
 
 
-def test_a_weight_is_the_queues_and_can_be_changed(scene: Scene) -> None:
+def test_lane_weight_is_stored_and_can_be_changed(scene: Scene) -> None:
     for weight in (2, 7):
         scene.run(lanes.weight(scene.queue, A, weight))
         assert scene.execute("HGETALL", scene.keys.gweight) == {A.encode(): b"%d" % weight}
@@ -299,7 +299,7 @@ def test_a_weight_is_the_queues_and_can_be_changed(scene: Scene) -> None:
 # Reassign
 
 
-def test_a_waiting_job_moves_to_another_lane(scene: Scene) -> None:
+def test_reassign_moves_a_pending_job_to_another_lane(scene: Scene) -> None:
     moved, stays = fill(scene, A, 2)
     assert scene.run(lanes.reassign(scene.queue, moved, B)) == 1
     assert scene.row(moved)[b"group"] == B.encode()
@@ -321,7 +321,7 @@ def test_a_reassigned_job_counts_against_the_new_lanes_limit(scene: Scene) -> No
 
 
 @pytest.mark.parametrize("closed", ["paused", "full"])
-def test_a_job_that_leaves_a_closed_lane_for_an_open_one_wakes_somebody(scene: Scene, closed: str) -> None:
+def test_reassign_out_of_a_paused_or_full_lane_pushes_a_wake(scene: Scene, closed: str) -> None:
     held, job_id = fill(scene, A, 2)
     assert claim(scene) == held
     scene.run(lanes.pause(scene.queue, A) if closed == "paused" else lanes.limit(scene.queue, A, 1))
@@ -329,7 +329,7 @@ def test_a_job_that_leaves_a_closed_lane_for_an_open_one_wakes_somebody(scene: S
     assert (ring(scene), scene.tokens()) == ([B], 1)
 
 
-def test_what_cannot_be_reassigned(scene: Scene) -> None:
+def test_reassign_refuses_non_pending_missing_and_laneless_jobs(scene: Scene) -> None:
     active, waiting, delayed = fill(scene, A, 3)
     flat, dead = scene.mint(), scene.mint()
     assert claim(scene) == active
@@ -349,7 +349,7 @@ def test_what_cannot_be_reassigned(scene: Scene) -> None:
 # Drain and reap
 
 
-def test_a_lane_is_drained_and_nothing_else(scene: Scene) -> None:
+def test_lane_drain_removes_only_pending_jobs_of_that_lane(scene: Scene) -> None:
     held, *ids = fill(scene, A, 4)
     (of_b,) = fill(scene, B, 1)
     flat = scene.mint()
@@ -369,7 +369,7 @@ def test_a_lane_is_drained_and_nothing_else(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("depth", [6, 7])
-def test_a_drain_goes_in_steps(scene: Scene, depth: int) -> None:
+def test_lane_drain_removes_at_most_budget_jobs_per_call(scene: Scene, depth: int) -> None:
     fill(scene, A, depth)
     step = next(lanes.drain(scene.queue, A, budget=3))
     assert (scene.run(step), scene.run(lanes.depth(scene.queue, A)), ring(scene)) == (3, depth - 3, [A])
@@ -377,14 +377,14 @@ def test_a_drain_goes_in_steps(scene: Scene, depth: int) -> None:
     assert ring(scene) == []
 
 
-def test_a_ghost_in_a_drained_lane_goes_too(scene: Scene) -> None:
+def test_lane_drain_also_removes_ids_without_a_row(scene: Scene) -> None:
     fill(scene, A, 1)
     scene.ghost(f"g:{A}:pending")
     assert scene.finish(lanes.drain(scene.queue, A)) == 2
     assert ring(scene) == []
 
 
-def test_only_the_groups_expired_leases_are_reaped(scene: Scene) -> None:
+def test_lane_reap_requeues_only_expired_jobs_of_that_lane(scene: Scene) -> None:
     of_a, of_b = fill(scene, A, 2), fill(scene, B, 1)
     for _ in range(3):
         claim(scene)
@@ -395,7 +395,7 @@ def test_only_the_groups_expired_leases_are_reaped(scene: Scene) -> None:
     assert (scene.snapshot().gactive, ring(scene), scene.tokens()) == ({A: b"1", B: b"1"}, [A], 1)
 
 
-def test_a_reap_looks_at_so_many_leases_and_no_more(scene: Scene) -> None:
+def test_lane_reap_checks_at_most_scan_leases(scene: Scene) -> None:
     of_b, of_a = fill(scene, B, 2), fill(scene, A, 1)
     for _ in range(3):
         claim(scene)
@@ -404,7 +404,7 @@ def test_a_reap_looks_at_so_many_leases_and_no_more(scene: Scene) -> None:
     assert scene.run(lanes.reap(scene.queue, A, scan=3)) == 1
 
 
-def test_a_reap_drops_ghosts(scene: Scene) -> None:
+def test_lane_reap_drops_active_ids_without_a_row(scene: Scene) -> None:
     ghost = scene.ghost("active", PAST)
     assert scene.run(lanes.reap(scene.queue, A)) == 0
     assert scene.score("active", ghost) is None
@@ -428,14 +428,14 @@ BUILDERS: dict[str, Callable[..., Call[Any]]] = {
 
 @pytest.mark.parametrize("name", BUILDERS)
 @pytest.mark.parametrize("group", ["", "acme", "LAN", "lan00000000001", "LANzzzzzzzzzzz", 5, b"LAN00000000001"])
-def test_a_group_that_is_no_branded_id(name: str, group: Any) -> None:
+def test_invalid_lane_id_raises_id_error(name: str, group: Any) -> None:
     with pytest.raises(IdError):
         BUILDERS[name](group)
     assert all(key.startswith("emq:{q}:") for key in BUILDERS[name](A).keys)
 
 
 @pytest.mark.parametrize("value", [0, -1, 2**53, 1.0, "1", True])
-def test_a_limit_or_weight_below_one_or_no_integer(value: Any) -> None:
+def test_limit_weight_budget_and_scan_must_be_positive_integers(value: Any) -> None:
     for build in (lanes.limit, lanes.weight):
         with pytest.raises(InvalidInputError):
             build("q", A, value)
@@ -445,7 +445,7 @@ def test_a_limit_or_weight_below_one_or_no_integer(value: Any) -> None:
 
 
 @pytest.mark.parametrize("value", ["", "x", "-1", "1.5", "01", "9007199254740992"])
-def test_the_server_refuses_a_limit_or_weight_that_is_none(scene: Scene, value: str) -> None:
+def test_server_rejects_an_invalid_limit_or_weight(scene: Scene, value: str) -> None:
     fill(scene, A, 1)
     limit = with_args(lanes.limit(scene.queue, A, 1), {2: value})
     assert "limit must be" in str(scene.refusal(limit))

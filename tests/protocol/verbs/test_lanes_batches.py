@@ -24,7 +24,7 @@ def commands(scene: Scene) -> int:
     return sum(int(line.partition("calls=")[2].partition(",")[0]) for line in lines if "calls=" in line)
 
 
-def test_a_job_in_a_lane_takes_few_commands(scene: Scene) -> None:
+def test_batch_claim_and_complete_use_under_10_commands_per_lane_job(scene: Scene) -> None:
     send(scene, *GROUPS * 6)
     before = commands(scene)
     claimed = scene.run(jobs.claim_many(scene.queue, 50)).jobs
@@ -34,7 +34,7 @@ def test_a_job_in_a_lane_takes_few_commands(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize(("limit", "order"), [(1, [B, A]), (2, [A, B])])
-def test_lanes_join_the_ring_in_the_order_in_which_completions_open_them(
+def test_lanes_rejoin_the_ring_in_the_order_completions_unblock_them(
     scene: Scene, limit: int, order: list[str]
 ) -> None:
     ids = send(scene, A, B, A)
@@ -46,7 +46,7 @@ def test_lanes_join_the_ring_in_the_order_in_which_completions_open_them(
     assert [job.group for job in scene.run(jobs.claim_many(scene.queue, 9)).jobs] == order
 
 
-def test_a_lane_is_forgotten_when_a_batch_ends_its_active_and_its_stalled_jobs(scene: Scene) -> None:
+def test_lane_keys_are_deleted_when_a_batch_completes_its_active_and_stalled_jobs(scene: Scene) -> None:
     ids = send(scene, A, A, A)
     scene.run(jobs.claim_many(scene.queue, 3))
     scene.lapse(ids[1])
@@ -57,7 +57,7 @@ def test_a_lane_is_forgotten_when_a_batch_ends_its_active_and_its_stalled_jobs(s
     )
 
 
-def test_a_parent_that_a_death_in_a_lane_releases_gets_its_turn_in_the_same_claim(scene: Scene) -> None:
+def test_parent_released_by_a_cancelled_lane_job_is_claimed_in_the_same_call(scene: Scene) -> None:
     child, parent = scene.minter.mint_many(2)
     doomed = Node(scene.queue, child, b"p", on_death=OnDeath.IGNORE)
     scene.runner.finish(flows.add(Node(scene.queue, parent, b"p", (doomed,))))

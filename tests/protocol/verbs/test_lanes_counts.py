@@ -170,18 +170,18 @@ def tokens_due(scene: Scene, case: Case, lane: LaneJobs, verb: Verb, name: str) 
 
 @pytest.mark.parametrize("name", OUT)
 @pytest.mark.parametrize("case", CASES, ids=str)
-def test_as_many_tokens_as_became_claimable(scene: Scene, case: Case, name: str) -> None:
+def test_each_verb_pushes_one_wake_per_job_it_makes_claimable(scene: Scene, case: Case, name: str) -> None:
     tokens_due(scene, case, arrange(scene, case), OUT[name], name)
 
 
 @pytest.mark.parametrize("name", WAITING)
 @pytest.mark.parametrize("case", [case for case in CASES if case.depth], ids=str)
-def test_what_happens_to_a_waiting_job_keeps_the_counts(scene: Scene, case: Case, name: str) -> None:
+def test_verbs_on_pending_lane_jobs_keep_wakes_and_counts_correct(scene: Scene, case: Case, name: str) -> None:
     tokens_due(scene, case, arrange(scene, case), WAITING[name], name)
 
 
 @pytest.mark.parametrize("case", CASES, ids=str)
-def test_obliterate_leaves_no_key_and_right_counts_on_its_way(scene: Scene, case: Case) -> None:
+def test_obliterate_keeps_lane_counts_consistent_and_leaves_no_keys(scene: Scene, case: Case) -> None:
     lane = arrange(scene, case)
     scene.run(admin.pause_queue(scene.queue))
     step = next(admin.obliterate(scene.queue, force=True, budget=1))
@@ -194,7 +194,7 @@ def test_obliterate_leaves_no_key_and_right_counts_on_its_way(scene: Scene, case
     assert lane.held
 
 
-def test_a_lane_passes_through_many_workers_and_its_counts_are_empty_at_the_end(scene: Scene) -> None:
+def test_lane_counts_are_empty_after_jobs_end_in_mixed_ways(scene: Scene) -> None:
     q = scene.queue
     ids = scene.minter.mint_many(30)
     scene.run(lanes.limit(q, A, 4))
@@ -225,7 +225,7 @@ def test_a_lane_passes_through_many_workers_and_its_counts_are_empty_at_the_end(
 
 
 @pytest.mark.parametrize("verb", [jobs.release, lambda q, i, t: jobs.delay(q, i, t, delay_ms=HOUR)])
-def test_a_job_that_went_through_another_lane_gives_its_place_there_back(
+def test_reassigned_job_decrements_the_active_count_of_its_new_lane(
     scene: Scene, verb: Callable[[str, str, int], Any]
 ) -> None:
     q, job_id = scene.queue, scene.mint()
@@ -238,7 +238,7 @@ def test_a_job_that_went_through_another_lane_gives_its_place_there_back(
     assert scene.row(job_id)[b"group"] == B.encode()
 
 
-def test_the_state_of_a_job_in_a_lane_is_its_place(scene: Scene) -> None:
+def test_state_is_reported_correctly_for_lane_jobs(scene: Scene) -> None:
     lane = arrange(scene, Case(2, 1))
     states = {
         lane.held[0]: State.ACTIVE,

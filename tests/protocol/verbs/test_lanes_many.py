@@ -60,7 +60,7 @@ def audit_steps(scene: Scene, breaches: list[audit.Breach]) -> Iterator[None]:
         breaches += end.value
 
 
-def test_a_first_job_a_last_job_and_a_resume_do_not_search_the_ring(scene: Scene) -> None:
+def test_enqueue_complete_and_resume_do_not_search_the_ring(scene: Scene) -> None:
     groups = fill(scene, 200)
     (job,) = scene.run(jobs.claim_many(scene.queue, 1)).jobs
     scene.run(lanes.pause(scene.queue, groups[100]))
@@ -73,7 +73,7 @@ def test_a_first_job_a_last_job_and_a_resume_do_not_search_the_ring(scene: Scene
 
 
 @pytest.mark.slow
-def test_lanes_that_close_and_open_out_of_turn_are_served_in_exact_order(scene: Scene) -> None:
+def test_randomly_paused_and_resumed_lanes_are_served_in_round_robin_order(scene: Scene) -> None:
     groups, chance = fill(scene, 300, 3), random.Random(1)
     order, paused, left = list(groups), set[str](), dict.fromkeys(groups, 3)
     for _ in range(500):
@@ -92,7 +92,7 @@ def test_lanes_that_close_and_open_out_of_turn_are_served_in_exact_order(scene: 
     assert not {"ring", "ring:stale"} & keys_left(scene)
 
 
-def test_a_lane_is_served_although_an_older_worker_dropped_its_stale_entry(scene: Scene) -> None:
+def test_resumed_lane_is_served_after_an_older_worker_removed_its_ring_entry(scene: Scene) -> None:
     groups = fill(scene, 200)
     scene.run(lanes.pause(scene.queue, groups[100]))
     assert scene.execute("LREM", scene.keys.ring, 0, groups[100]) == 1
@@ -100,7 +100,7 @@ def test_a_lane_is_served_although_an_older_worker_dropped_its_stale_entry(scene
     assert served(scene) == [*groups[:100], *groups[101:], groups[100]]
 
 
-def test_a_claim_that_stops_among_stale_entries_does_not_call_the_queue_empty(scene: Scene) -> None:
+def test_claim_that_stops_among_stale_ring_entries_does_not_report_empty(scene: Scene) -> None:
     groups = fill(scene, 400)
     for group in groups[70:330]:
         scene.run(lanes.pause(scene.queue, group))
@@ -119,7 +119,7 @@ ENDS: dict[str, Callable[[Scene, str], object]] = {
 
 
 @pytest.mark.parametrize("end", ENDS)
-def test_a_name_goes_with_the_last_job_in_any_state(scene: Scene, end: str) -> None:
+def test_lane_name_is_deleted_with_the_last_job_of_the_lane(scene: Scene, end: str) -> None:
     scene.run(jobs.enqueue_in(scene.queue, scene.mint(), b"p", delay_ms=HOUR))
     ENDS[end](scene, named(scene))
     assert not {"lanes", "lanes:jobs", "turn"} & keys_left(scene)
@@ -130,7 +130,7 @@ def test_a_name_goes_with_the_last_job_in_any_state(scene: Scene, end: str) -> N
     assert not {"lanes", "lanes:jobs"} & keys_left(scene)
 
 
-def test_a_setting_keeps_the_name_until_it_is_lifted(scene: Scene) -> None:
+def test_lane_name_is_kept_while_a_limit_weight_or_pause_is_set(scene: Scene) -> None:
     q = scene.queue
     for key, put, lift in (
         ("glimit", lanes.limit(q, A, 1, name="a"), lanes.limit(q, A, None)),
@@ -146,7 +146,7 @@ def test_a_setting_keeps_the_name_until_it_is_lifted(scene: Scene) -> None:
         assert keys_left(scene) == set()
 
 
-def test_names_of_an_older_version_stay_with_their_jobs_and_go_when_mended(scene: Scene) -> None:
+def test_audit_deletes_lane_names_from_an_older_version_only_if_unused(scene: Scene) -> None:
     named(scene, at_ms=scene.now_ms() + HOUR)
     scene.execute("DEL", scene.keys.base + "lanes:jobs")
     scene.execute("HSET", scene.keys.lanes, lanes.lane_id("done"), "done")
@@ -157,7 +157,7 @@ def test_names_of_an_older_version_stay_with_their_jobs_and_go_when_mended(scene
 
 
 @pytest.mark.slow
-def test_mending_goes_on_after_an_interruption_and_beside_another(scene: Scene) -> None:
+def test_ring_repair_is_correct_when_interrupted_or_run_concurrently(scene: Scene) -> None:
     groups = fill(scene, 800)
     scene.execute("DEL", scene.keys.ring)
     mended = next(length for _ in audit_steps(scene, []) if (length := scene.execute("LLEN", scene.keys.ring)))
@@ -170,7 +170,7 @@ def test_mending_goes_on_after_an_interruption_and_beside_another(scene: Scene) 
 
 
 @pytest.mark.slow
-def test_an_audit_beside_workers_finds_what_is_wrong_and_nothing_else(scene: Scene) -> None:
+def test_audit_during_claims_and_completions_reports_no_false_violations(scene: Scene) -> None:
     fill(scene, 600, 3)
     scene.run(jobs.claim_many(scene.queue, 350))
     scene.execute("HSET", scene.keys.gactive, A, 2)
@@ -181,7 +181,7 @@ def test_an_audit_beside_workers_finds_what_is_wrong_and_nothing_else(scene: Sce
     assert found(scene) == []
 
 
-def test_surplus_entries_of_a_long_ring_get_no_turn_once_mended(scene: Scene) -> None:
+def test_surplus_entries_of_a_long_ring_are_not_served_after_repair(scene: Scene) -> None:
     groups = fill(scene, 150, 2)
     scene.execute("LPUSH", scene.keys.ring, A, groups[99])
     assert len(found(scene, mend=True)) == 2

@@ -179,7 +179,7 @@ def frozen(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Runner, F
 @pytest.mark.slow
 @pytest.mark.usefixtures("server")  # so that it runs on every kind of server
 @pytest.mark.parametrize("seed", range(8))
-def test_exactly_the_jobs_that_the_model_allows_are_claimed(
+def test_claims_under_random_lane_limits_and_rates_match_a_reference_model(
     frozen: tuple[Runner, FrozenClock], queue: str, seed: int
 ) -> None:
     runner, clock = frozen

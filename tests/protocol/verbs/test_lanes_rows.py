@@ -48,14 +48,14 @@ def active_jobs(scene: Scene) -> dict[str, bytes]:
     return scene.snapshot().gactive
 
 
-def test_a_claim_says_the_group_and_counts_the_active_job(scene: Scene) -> None:
+def test_claim_returns_the_lane_id_and_increments_its_active_count(scene: Scene) -> None:
     make_active(scene, A, 2)
     assert active_jobs(scene) == {A: b"2"}
     assert ring(scene) == []
 
 
 @pytest.mark.parametrize("verb", OUT)
-def test_every_way_out_of_active_lowers_the_count_and_leaves_no_zero(scene: Scene, verb: str) -> None:
+def test_settling_a_job_decrements_the_lane_active_count_and_deletes_it_at_zero(scene: Scene, verb: str) -> None:
     first, second = make_active(scene, A, 2)
     scene.run(OUT[verb](scene.queue, first, 1))
     assert active_jobs(scene) == {A: b"1"}
@@ -65,7 +65,7 @@ def test_every_way_out_of_active_lowers_the_count_and_leaves_no_zero(scene: Scen
 
 
 @pytest.mark.parametrize("verb", OUT)
-def test_every_way_out_of_active_brings_a_lane_at_its_limit_back_with_one_token(scene: Scene, verb: str) -> None:
+def test_settling_a_job_unblocks_its_full_lane_and_pushes_one_wake(scene: Scene, verb: str) -> None:
     scene.run(jobs.enqueue_at(scene.queue, scene.mint(), b"p", at_ms=5))
     (held,) = make_active(scene, A, limit=1)
     scene.into_lane(A, scene.mint())
@@ -81,7 +81,7 @@ def test_every_way_out_of_active_brings_a_lane_at_its_limit_back_with_one_token(
 
 
 @pytest.mark.parametrize("verb", OUT)
-def test_below_its_limit_a_lane_gets_a_token_for_the_place_that_came_free(scene: Scene, verb: str) -> None:
+def test_settling_a_job_pushes_one_wake_for_a_limited_lane_with_a_backlog(scene: Scene, verb: str) -> None:
     scene.run(jobs.enqueue_at(scene.queue, scene.mint(), b"p", at_ms=5))
     held, _ = make_active(scene, A, 2, limit=3)
     scene.into_lane(A, *scene.minter.mint_many(3))
@@ -92,7 +92,7 @@ def test_below_its_limit_a_lane_gets_a_token_for_the_place_that_came_free(scene:
 
 
 @pytest.mark.parametrize("verb", ["complete", "retry", "bury", "delay"])
-def test_without_a_limit_nothing_new_became_claimable_and_no_token_is_pushed(scene: Scene, verb: str) -> None:
+def test_settling_a_job_pushes_no_wake_for_an_unlimited_lane(scene: Scene, verb: str) -> None:
     scene.run(jobs.enqueue_at(scene.queue, scene.mint(), b"p", at_ms=5))
     (held,) = make_active(scene, A)
     scene.into_lane(A, scene.mint())
@@ -102,7 +102,7 @@ def test_without_a_limit_nothing_new_became_claimable_and_no_token_is_pushed(sce
 
 
 @pytest.mark.parametrize("verb", OUT)
-def test_a_paused_lane_stays_off_the_ring(scene: Scene, verb: str) -> None:
+def test_settling_a_job_does_not_put_its_paused_lane_back_in_rotation(scene: Scene, verb: str) -> None:
     scene.run(jobs.enqueue_at(scene.queue, scene.mint(), b"p", at_ms=5))
     (held,) = make_active(scene, A, limit=1)
     scene.into_lane(A, scene.mint())
@@ -112,7 +112,7 @@ def test_a_paused_lane_stays_off_the_ring(scene: Scene, verb: str) -> None:
     assert (ring(scene), active_jobs(scene), scene.tokens()) == ([], {}, 0)
 
 
-def test_a_lane_on_the_ring_closes_when_another_opens_and_the_token_is_pushed(scene: Scene) -> None:
+def test_complete_many_that_empties_one_lane_and_unblocks_another_pushes_a_wake(scene: Scene) -> None:
     (of_b,) = make_active(scene, B, limit=1)
     scene.into_lane(B, scene.mint())
     scene.execute("DEL", scene.keys.ring)
@@ -127,7 +127,7 @@ def test_a_lane_on_the_ring_closes_when_another_opens_and_the_token_is_pushed(sc
 
 
 @pytest.mark.parametrize("verb", ["promote", "release", "reap", "sweep"])
-def test_every_way_back_goes_to_the_lane(scene: Scene, verb: str) -> None:
+def test_promote_release_reap_and_sweep_return_a_job_to_its_lane(scene: Scene, verb: str) -> None:
     (job_id,) = make_active(scene, A)
     if verb == "promote":
         scene.run(jobs.delay(scene.queue, job_id, 1, at_ms=1))
@@ -147,7 +147,7 @@ def test_every_way_back_goes_to_the_lane(scene: Scene, verb: str) -> None:
     assert (ring(scene), active_jobs(scene), scene.tokens()) == ([A], {}, 1)
 
 
-def test_a_promotion_into_a_full_or_paused_lane_wakes_nobody(scene: Scene) -> None:
+def test_promote_into_a_full_or_paused_lane_pushes_no_wake(scene: Scene) -> None:
     first, second = make_active(scene, A, 2, limit=2)
     third, fourth = make_active(scene, B, 2)
     for job_id in (second, fourth):
@@ -165,7 +165,7 @@ def test_a_promotion_into_a_full_or_paused_lane_wakes_nobody(scene: Scene) -> No
     ]
 
 
-def test_a_lapse_at_the_cap_gives_the_lane_its_place_back(scene: Scene) -> None:
+def test_job_dying_at_max_stalled_unblocks_its_full_lane(scene: Scene) -> None:
     (job_id,) = make_active(scene, A, limit=1)
     scene.into_lane(A, scene.mint())
     scene.execute("DEL", scene.keys.ring)
@@ -175,7 +175,7 @@ def test_a_lapse_at_the_cap_gives_the_lane_its_place_back(scene: Scene) -> None:
     assert scene.places(job_id) == ["dead"]
 
 
-def test_a_lapsed_job_leaves_its_lane_when_its_first_holder_completes_it(scene: Scene) -> None:
+def test_completing_a_requeued_job_removes_it_from_its_lane(scene: Scene) -> None:
     (job_id,) = make_active(scene, A)
     scene.lapse(job_id)
     scene.run(jobs.sweep(scene.queue, max_stalled=2))
@@ -184,7 +184,7 @@ def test_a_lapsed_job_leaves_its_lane_when_its_first_holder_completes_it(scene: 
     assert (ring(scene), active_jobs(scene)) == ([], {})
 
 
-def test_many_due_jobs_go_each_to_its_own_place(scene: Scene) -> None:
+def test_promote_moves_each_due_job_to_its_lane_or_to_pending(scene: Scene) -> None:
     flat, of_a, of_b, ghost = scene.minter.mint_many(4)
     scene.run(jobs.enqueue_at(scene.queue, flat, b"p", at_ms=1))
     for group, job_id in ((A, of_a), (B, of_b)):
@@ -200,7 +200,7 @@ def test_many_due_jobs_go_each_to_its_own_place(scene: Scene) -> None:
     assert scene.tokens() == 3
 
 
-def test_a_lane_that_another_client_left_on_the_ring_is_there_once_when_work_comes(scene: Scene) -> None:
+def test_promote_does_not_duplicate_a_lane_already_on_the_ring(scene: Scene) -> None:
     (job_id,) = make_active(scene, A)
     scene.run(jobs.delay(scene.queue, job_id, 1, at_ms=1))
     scene.execute("RPUSH", scene.keys.ring, A)
@@ -208,14 +208,14 @@ def test_a_lane_that_another_client_left_on_the_ring_is_there_once_when_work_com
     assert ring(scene) == [A]
 
 
-def test_counts_that_another_client_has_lost_do_not_go_below_zero(scene: Scene) -> None:
+def test_missing_lane_active_count_does_not_go_negative(scene: Scene) -> None:
     (job_id,) = make_active(scene, A)
     scene.execute("DEL", scene.keys.gactive)
     scene.run(jobs.complete(scene.queue, job_id, 1))
     assert active_jobs(scene) == {}
 
 
-def test_a_ghost_in_a_lane_is_dropped_and_the_next_is_claimed(scene: Scene) -> None:
+def test_claim_drops_a_lane_entry_without_a_row_and_takes_the_next_job(scene: Scene) -> None:
     ghost, job_id = scene.minter.mint_many(2)
     scene.into_lane(A, ghost, job_id)
     scene.execute("DEL", scene.keys.job(ghost))
@@ -223,7 +223,7 @@ def test_a_ghost_in_a_lane_is_dropped_and_the_next_is_claimed(scene: Scene) -> N
     assert active_jobs(scene) == {A: b"1"}
 
 
-def test_a_row_without_a_payload_in_a_lane_is_made_dead_and_spends_no_place(scene: Scene) -> None:
+def test_lane_job_without_a_payload_becomes_dead_and_does_not_use_the_limit(scene: Scene) -> None:
     broken, job_id = scene.minter.mint_many(2)
     scene.into_lane(A, broken, job_id)
     scene.execute("HDEL", scene.keys.job(broken), "payload")

@@ -43,7 +43,7 @@ def end_rests(scene: Scene) -> None:
         scene.execute("ZADD", scene.keys.resting, PAST, group)
 
 
-def test_a_rule_stays_while_the_lane_has_a_scheduled_or_a_dead_job(scene: Scene) -> None:
+def test_lane_limit_is_kept_while_the_lane_has_a_scheduled_or_dead_job(scene: Scene) -> None:
     (dies,) = send(scene, "1 0 0", "a")
     (waits,) = send(scene, None, "a", delay_ms=HOUR)
     claim(scene)
@@ -54,7 +54,7 @@ def test_a_rule_stays_while_the_lane_has_a_scheduled_or_a_dead_job(scene: Scene)
     assert of_lanes(scene) == set()
 
 
-def test_a_drained_lane_leaves_only_its_starts_which_hold_back_its_next_job(scene: Scene) -> None:
+def test_drained_lane_keeps_its_rate_history_which_delays_its_next_job(scene: Scene) -> None:
     send(scene, ONE_AN_HOUR, "a", "a")
     scene.run(jobs.complete(scene.queue, scene.run(jobs.claim_many(scene.queue, 2)).jobs[0].id, 1))
     scene.finish(lanes.drain(scene.queue, A))
@@ -63,21 +63,21 @@ def test_a_drained_lane_leaves_only_its_starts_which_hold_back_its_next_job(scen
     assert claim(scene) == []
 
 
-def test_a_send_that_adds_no_job_changes_only_a_lane_that_has_one(scene: Scene) -> None:
+def test_deduplicated_send_updates_the_limit_only_of_a_lane_with_jobs(scene: Scene) -> None:
     for group, rule in ((A, "1 0 0"), (A, "2 0 0"), (B, "3 0 0")):
         call = admission.admit(scene.queue, scene.mint(), b"p", group=group, lane_text="x", dedup=admission.Dedup("k"))
         scene.run(admission.with_lane_rule(call, rule))
     assert scene.execute("HGETALL", scene.keys.glimit) == {A.encode(): b"2"}
 
 
-def test_a_pause_of_an_empty_lane_leaves_nothing_when_it_ends(scene: Scene) -> None:
+def test_timed_pause_of_an_empty_lane_leaves_no_keys_when_it_ends(scene: Scene) -> None:
     scene.run(lanes.pause_for(scene.queue, A, 0, name="a"))
     assert scene.tokens() == 1, "somebody has to set a timer"
     assert scene.run(jobs.promote(scene.queue)) == 1
     assert of_lanes(scene) == set()
 
 
-def test_lanes_that_a_claim_puts_to_rest_count_against_its_drops_and_promote_opens_a_batch(scene: Scene) -> None:
+def test_claim_and_promote_handle_rate_limited_lanes_in_bounded_batches(scene: Scene) -> None:
     names = [str(n) for n in range(250)]
     send(scene, ONE_AN_HOUR, *names, *names)
     assert len(claim(scene)) == 250
@@ -88,7 +88,7 @@ def test_lanes_that_a_claim_puts_to_rest_count_against_its_drops_and_promote_ope
     assert [(len(each.jobs), each.idle) for each in replies] == [(0, None), (0, None), (1, None)]
 
 
-def test_a_lane_in_the_middle_of_a_long_ring_is_paused_and_opened_once(scene: Scene) -> None:
+def test_lane_is_not_duplicated_in_a_long_rotation_after_a_timed_pause(scene: Scene) -> None:
     names = [str(n) for n in range(300)]
     send(scene, f"0 2 {HOUR}", *names, *names, *names)
     group = lanes.lane_id("150")
@@ -100,7 +100,7 @@ def test_a_lane_in_the_middle_of_a_long_ring_is_paused_and_opened_once(scene: Sc
     assert found(scene) == []
 
 
-def test_a_weighted_lane_that_closes_forfeits_the_rest_of_its_turn(scene: Scene) -> None:
+def test_weighted_lane_that_reaches_its_limit_loses_the_rest_of_its_turn(scene: Scene) -> None:
     scene.run(lanes.weight(scene.queue, A, 5))
     first, *_ = send(scene, "2 0 0", *"aaaa")
     send(scene, None, *"bb")
@@ -109,14 +109,14 @@ def test_a_weighted_lane_that_closes_forfeits_the_rest_of_its_turn(scene: Scene)
     assert claim(scene, 3) == [B, A, B]
 
 
-def test_flat_jobs_wait_for_whole_turns(scene: Scene) -> None:
+def test_jobs_without_a_lane_wait_until_a_weighted_turn_ends(scene: Scene) -> None:
     scene.run(lanes.weight(scene.queue, A, 3))
     send(scene, None, *"a" * 6)
     enqueue(scene, 3)
     assert [group for _ in range(9) for group in claim(scene, 1)] == [None, A, A, A, None, A, A, A, None]
 
 
-def test_a_removed_weight_ends_the_turn(scene: Scene) -> None:
+def test_removing_a_weight_ends_the_current_turn_of_the_lane(scene: Scene) -> None:
     scene.run(lanes.weight(scene.queue, A, 3))
     send(scene, None, *"aaab")
     claim(scene, 1)
@@ -125,14 +125,14 @@ def test_a_removed_weight_ends_the_turn(scene: Scene) -> None:
     assert claim(scene, 1) == [B]
 
 
-def test_a_low_level_claim_keeps_the_rate(scene: Scene) -> None:
+def test_lane_claim_and_claim_weighted_respect_the_lane_rate(scene: Scene) -> None:
     scene.run(lanes.weight(scene.queue, A, 5))
     send(scene, f"0 2 {HOUR}", *"aaaa")
     assert len(scene.run(lanes.claim_weighted(scene.queue)).jobs) == 2
     assert scene.run(lanes.claim(scene.queue)) is None
 
 
-def test_a_rest_that_is_over_needs_a_beat_and_its_jobs_are_seen_to_wait(scene: Scene) -> None:
+def test_expired_lane_pause_is_reported_by_check_queues_and_lane_views(scene: Scene) -> None:
     in_lane(scene)
     scene.run(lanes.pause_for(scene.queue, A, 0))
     assert scene.run(check_queues([scene.keys.pending], "w", heartbeat=False, retention=False)) == [(0, QueueNeed.BEAT)]
@@ -140,7 +140,7 @@ def test_a_rest_that_is_over_needs_a_beat_and_its_jobs_are_seen_to_wait(scene: S
         assert [(lane.servable, lane.opens_ms) for lane in scene.finish(view(scene.queue, [A]))] == [(1, None)]
 
 
-def test_obliterate_leaves_nothing_of_a_resting_lane(scene: Scene) -> None:
+def test_obliterate_deletes_all_keys_of_rate_limited_and_paused_lanes(scene: Scene) -> None:
     send(scene, ONE_AN_HOUR, "a", "a")
     claim(scene)
     scene.run(lanes.pause_for(scene.queue, B, HOUR))
@@ -151,7 +151,7 @@ def test_obliterate_leaves_nothing_of_a_resting_lane(scene: Scene) -> None:
 
 @pytest.mark.leaves_unsound("a key of the queue holds what no client of the protocol writes")
 @pytest.mark.parametrize("name", ["lanes:rules", "resting", f"g:{A}:starts"])
-def test_a_rate_that_cannot_be_kept_holds_the_lane_back_and_the_audit_names_the_key(scene: Scene, name: str) -> None:
+def test_wrong_type_rate_key_blocks_the_lane_and_is_reported_by_audit(scene: Scene, name: str) -> None:
     ids = send(scene, ONE_AN_HOUR, "a", "a")
     enqueue(scene)
     scene.execute("SET", scene.keys.base + name, "abc")
@@ -163,7 +163,7 @@ def test_a_rate_that_cannot_be_kept_holds_the_lane_back_and_the_audit_names_the_
 # An older version knows only `glimit`. tests/promises/stored has what a real one left.
 
 
-def test_a_limit_that_an_older_version_has_set_is_an_operators(scene: Scene) -> None:
+def test_limit_set_by_an_older_version_is_treated_as_an_operator_override(scene: Scene) -> None:
     send(scene, "1 0 0", *"aaaa")
     scene.execute("HSET", scene.keys.glimit, A, 3)
     send(scene, "2 0 0", "a")
@@ -172,7 +172,7 @@ def test_a_limit_that_an_older_version_has_set_is_an_operators(scene: Scene) -> 
     ]
 
 
-def test_a_limit_that_an_older_version_has_lifted_returns_with_the_next_send(scene: Scene) -> None:
+def test_limit_removed_by_an_older_version_is_restored_by_the_next_send(scene: Scene) -> None:
     send(scene, "1 0 0", *"aaaa")
     scene.execute("HDEL", scene.keys.glimit, A)
     send(scene, "1 0 0", "a")
@@ -180,7 +180,7 @@ def test_a_limit_that_an_older_version_has_lifted_returns_with_the_next_send(sce
 
 
 @pytest.mark.parametrize("lifted", [False, True])
-def test_the_audit_clears_the_rule_of_a_lane_whose_last_job_an_older_version_ended(scene: Scene, lifted: bool) -> None:
+def test_audit_clears_the_limit_of_a_lane_emptied_by_an_older_version(scene: Scene, lifted: bool) -> None:
     (job_id,) = send(scene, "1 0 0", "a")
     send(scene, "1 0 0", "b", delay_ms=HOUR)
     scene.execute("DEL", scene.keys.job(job_id), scene.keys.lane(A), scene.keys.ring)
@@ -191,7 +191,7 @@ def test_the_audit_clears_the_rule_of_a_lane_whose_last_job_an_older_version_end
         assert {name.partition(b":")[0] for name in scene.execute("HKEYS", key)} == {B.encode()}
 
 
-def test_a_claim_says_whether_it_has_spent_the_rate_of_a_lane(scene: Scene) -> None:
+def test_claim_returns_rated_claims_only_when_it_used_a_lane_rate(scene: Scene) -> None:
     send(scene, "1 0 0", "limited")
     assert type(scene.run(jobs.claim_many(scene.queue, 9))) is not RatedClaims
     first, _ = send(scene, ONE_AN_HOUR, "a", "a")
@@ -201,7 +201,7 @@ def test_a_claim_says_whether_it_has_spent_the_rate_of_a_lane(scene: Scene) -> N
 
 
 @pytest.mark.parametrize("payload", [b"p", b'{"expires_ms":5}'], ids=["live", "expired"])
-def test_a_refunded_release_returns_only_what_the_job_has_spent(scene: Scene, payload: bytes) -> None:
+def test_refunded_release_returns_only_the_lane_rate_the_job_used(scene: Scene, payload: bytes) -> None:
     released, _ = send(scene, f"0 5 {HOUR}", "a", "a")
     scene.execute("HSET", scene.keys.job(released), "payload", payload)
     claims = scene.run(jobs.claim_many(scene.queue, 2))

@@ -35,21 +35,21 @@ def awaited(scene: Scene, **options: object) -> str:
     return job_id
 
 
-def test_a_job_without_a_lane_is_scheduled(scene: Scene) -> None:
+def test_in_order_retry_or_put_off_schedules_a_job_without_a_lane(scene: Scene) -> None:
     failed, put_off = make_active(scene), make_active(scene)
     fail(scene, failed)
     scene.run(jobs.put_off(scene.queue, put_off, 1, delay_ms=HOUR, in_order=True))
     assert [scene.places(job_id) for job_id in (failed, put_off)] == [["schedule"]] * 2
 
 
-def test_a_job_that_dies_lets_the_next_one_go(scene: Scene) -> None:
+def test_dead_job_unblocks_the_next_job_in_an_ordered_lane(scene: Scene) -> None:
     first, second = send(scene), send(scene)
     claim(scene)
     assert (fail(scene, first, most=1), claim(scene)) == (RetryReply.DEAD, [second])
 
 
 @pytest.mark.parametrize("verb", ["retry", "put off"])
-def test_no_delay_makes_no_pause_and_one_wake(scene: Scene, verb: str) -> None:
+def test_in_order_retry_without_delay_does_not_pause_the_lane_and_pushes_one_wake(scene: Scene, verb: str) -> None:
     first, *_ = (in_lane(scene) for _ in range(3))
     scene.run(jobs.claim(scene.queue))
     scene.drop_tokens()
@@ -60,31 +60,31 @@ def test_no_delay_makes_no_pause_and_one_wake(scene: Scene, verb: str) -> None:
     assert (scene.score("resting", A), scene.tokens(), claim(scene)[0]) == (None, 1, first)
 
 
-def test_a_lane_leaves_no_key_after_the_job_that_it_waited_for_is_removed(scene: Scene) -> None:
+def test_removing_the_job_a_lane_waits_for_leaves_no_lane_keys(scene: Scene) -> None:
     scene.run(admin.remove_job(scene.queue, awaited(scene)))
     assert (found(scene), claim(scene)) == ([], [])
     assert scene.execute("KEYS", scene.keys.base + "[glr]*") == []
 
 
-def test_a_later_send_with_another_rule_does_not_end_the_wait(scene: Scene) -> None:
+def test_send_with_a_different_lane_rate_does_not_end_the_wait(scene: Scene) -> None:
     awaited(scene)
     send(scene, rule=f"1 5 {HOUR}")
     assert claim(scene) == []
 
 
-def test_the_end_of_a_wait_does_not_renew_a_spent_rate(scene: Scene) -> None:
+def test_end_wait_does_not_reset_a_used_up_lane_rate(scene: Scene) -> None:
     assert scene.run(lanes.end_wait(scene.queue, awaited(scene, rule=f"1 1 {HOUR}")))
     assert claim(scene) == []
 
 
 @pytest.mark.parametrize(("token", "runs"), [(1, True), (2, False)])
-def test_end_delay_ends_the_wait_under_the_jobs_token_only(scene: Scene, token: int, runs: bool) -> None:
+def test_end_delay_ends_the_lane_wait_only_with_the_current_token(scene: Scene, token: int, runs: bool) -> None:
     job_id = awaited(scene)
     scene.run(lapses.end_delay(scene.queue, Claimed(job_id, b"p", token, 0, 0)))
     assert claim(scene) == [job_id] * runs
 
 
-def test_a_debounce_moves_the_wait_and_the_job_keeps_its_place(scene: Scene) -> None:
+def test_debounce_reschedules_the_lane_wait_and_keeps_the_job_first(scene: Scene) -> None:
     job_id = awaited(scene, dedup=Debounce("k", 9 * HOUR))
     send(scene)
     before_ms = scene.now_ms()
@@ -95,7 +95,7 @@ def test_a_debounce_moves_the_wait_and_the_job_keeps_its_place(scene: Scene) -> 
     assert (claim(scene), scene.row(job_id)[b"payload"]) == ([job_id], b"new")
 
 
-def test_a_throttle_leaves_the_wait_as_it_is(scene: Scene) -> None:
+def test_throttle_replaces_the_payload_without_changing_the_lane_wait(scene: Scene) -> None:
     throttle = Throttle("k", 9 * HOUR, replace=True)
     job_id = awaited(scene, dedup=throttle)
     ends_ms = scene.score("resting", A)
@@ -103,7 +103,7 @@ def test_a_throttle_leaves_the_wait_as_it_is(scene: Scene) -> None:
     assert (scene.score("resting", A), scene.row(job_id)[b"payload"]) == (ends_ms, b"new")
 
 
-def test_a_job_that_fails_before_its_follower_runs_at_once_with_the_newer_payload(scene: Scene) -> None:
+def test_failed_job_with_a_pending_replacement_reruns_at_once_with_the_new_payload(scene: Scene) -> None:
     job_id = send(scene, dedup=Dedup("k", replace=True))
     claim(scene)
     assert send(scene, b"new", dedup=Dedup("k", replace=True)) != job_id
@@ -111,7 +111,7 @@ def test_a_job_that_fails_before_its_follower_runs_at_once_with_the_newer_payloa
     assert (claim(scene), scene.row(job_id)[b"payload"]) == ([job_id], b"new")
 
 
-def test_a_wait_for_a_job_that_an_older_version_took_out_is_no_finding_and_can_be_resumed(scene: Scene) -> None:
+def test_lane_waiting_for_a_job_removed_by_an_older_version_can_be_resumed(scene: Scene) -> None:
     job_id, second = awaited(scene), send(scene)
     pause, ends_ms = scene.execute("HGET", scene.keys.lanes_rules, f"{A}:pause"), scene.score("resting", A)
     scene.run(admin.cancel_job(scene.queue, job_id))

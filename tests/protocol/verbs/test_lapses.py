@@ -49,7 +49,7 @@ def one(server: Server, queue: str) -> Iterator[OneJob]:
         yield OneJob(conn, queue)
 
 
-def test_only_lapses_alone_count_and_a_reprocess_forgets_them(one: OneJob) -> None:
+def test_stalled_alone_counts_only_solo_or_crashed_runs_and_resets_on_reprocess(one: OneJob) -> None:
     for _ in range(2):
         assert [one.lapse() for _ in range(3)][-1] == (3, 0, False)
         assert one.lapse("alone") == (4, 1, False)
@@ -58,23 +58,23 @@ def test_only_lapses_alone_count_and_a_reprocess_forgets_them(one: OneJob) -> No
         one.conn.run(admin.reprocess_job(one.queue, one.id))
 
 
-def test_a_job_that_never_gets_to_run_alone_still_ends(one: OneJob) -> None:
+def test_job_that_never_runs_alone_still_dies_at_max_stalled(one: OneJob) -> None:
     assert [one.lapse()[2] for _ in range(9)] == [False] * 8 + [True]
 
 
 @pytest.mark.parametrize("marks", [("stopping",), ("alone", "stopping"), ("stopping", "crashed")])
-def test_a_stop_excuses_that_run_only(one: OneJob, marks: tuple[str, ...]) -> None:
+def test_stall_marked_stopping_is_not_counted_for_that_run_only(one: OneJob, marks: tuple[str, ...]) -> None:
     assert one.lapse(*marks) == (0, 0, False)
     one.conn.run(jobs.release(one.queue, one.id, one.claim(*marks).token))
     assert one.lapse() == (1, 0, False)
 
 
-def test_the_plain_sweep_counts_every_lapse(one: OneJob) -> None:
+def test_plain_sweep_counts_a_stall_marked_stopping(one: OneJob) -> None:
     one.claim("stopping")
     assert one.conn.run(jobs.sweep(one.queue)).dead == (one.id,)
 
 
-def test_each_lease_gets_one_reprieve_unless_its_process_crashed(one: OneJob) -> None:
+def test_expired_lease_gets_one_grace_period_unless_its_process_crashed(one: OneJob) -> None:
     one.claim()
     assert one.sweep(60_000).reprieved == 1
     one.expire()  # another deadline, as after a renewal
@@ -84,7 +84,7 @@ def test_each_lease_gets_one_reprieve_unless_its_process_crashed(one: OneJob) ->
     assert one.sweep(60_000).recovered == (one.id,)
 
 
-def test_a_sweep_renews_what_its_caller_holds(one: OneJob) -> None:
+def test_sweep_renews_the_leases_its_caller_holds(one: OneJob) -> None:
     first = one.claim()
     assert one.sweep(held=[first]).recovered == one.sweep().recovered == ()
     one.conn.run(jobs.release(one.queue, one.id, first.token))
@@ -92,7 +92,7 @@ def test_a_sweep_renews_what_its_caller_holds(one: OneJob) -> None:
     assert one.sweep(held=[first]).recovered == (one.id,)
 
 
-def test_only_who_delayed_a_job_ends_its_delay(one: OneJob) -> None:
+def test_end_delay_requires_the_token_that_delayed_the_job(one: OneJob) -> None:
     job = one.claim()
     assert not one.conn.run(end_delay(one.queue, job))
     one.conn.run(jobs.delay(one.queue, one.id, job.token, delay_ms=60_000))
@@ -101,7 +101,7 @@ def test_only_who_delayed_a_job_ends_its_delay(one: OneJob) -> None:
         assert one.conn.run(jobs.pending_size(one.queue)) == pending
 
 
-def test_only_the_holder_marks_a_run(one: OneJob) -> None:
+def test_mark_lapse_cause_requires_the_current_token(one: OneJob) -> None:
     job = one.claim()
     assert one.conn.run(mark_lapse_cause(one.queue, [job], "alone")) == (one.id,), "its lease is over"
     others = [job._replace(attempts=7), job._replace(id=mint())]

@@ -29,7 +29,7 @@ def fire(scene: Scene, name: str, score: int, job_id: str | None = None) -> Fire
     return scene.run(repeat.fire(scene.queue, name, score=str(score), job_id=job_id or scene.mint()))
 
 
-def test_registering_writes_the_period_and_the_template_and_nothing_else(scene: Scene) -> None:
+def test_register_stores_only_every_ms_and_template(scene: Scene) -> None:
     first = register(scene)
     assert scene.dump() == {
         scene.keys.repeat.encode(): [[b"n", float(first)]],
@@ -39,7 +39,7 @@ def test_registering_writes_the_period_and_the_template_and_nothing_else(scene: 
     assert scene.run(repeat.count(scene.queue)) == 1
 
 
-def test_a_name_that_lives_is_not_registered_again(scene: Scene) -> None:
+def test_register_with_an_existing_name_changes_nothing(scene: Scene) -> None:
     register(scene)
     before = scene.dump()
     call = repeat.register(scene.queue, "n", every_ms=5, template=b"u", first_run_ms=5)
@@ -48,7 +48,7 @@ def test_a_name_that_lives_is_not_registered_again(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("name", ["n", "a b", "grüße", "x:y", "*", "{n}", "n" * 500])
-def test_any_printable_text_is_a_name(scene: Scene, name: str) -> None:
+def test_any_printable_text_is_a_valid_schedule_name(scene: Scene, name: str) -> None:
     first = register(scene, name, late_ms=5)
     (due,) = scene.run(repeat.due(scene.queue, now_ms=scene.now_ms()))
     assert due == Due(name, str(first), HOUR, b"t")
@@ -56,7 +56,7 @@ def test_any_printable_text_is_a_name(scene: Scene, name: str) -> None:
     assert scene.run(repeat.cancel(scene.queue, name)) is True
 
 
-def test_cancelling_ends_it_and_leaves_its_occurrences(scene: Scene) -> None:
+def test_cancel_removes_the_schedule_and_keeps_its_enqueued_jobs(scene: Scene) -> None:
     first = register(scene)
     job_id = scene.mint()
     fire(scene, "n", first, job_id)
@@ -67,7 +67,7 @@ def test_cancelling_ends_it_and_leaves_its_occurrences(scene: Scene) -> None:
     assert fire(scene, "n", first + HOUR) == Fired(Firing.LOST, None)
 
 
-def test_due_gives_the_oldest_first_up_to_a_limit(scene: Scene) -> None:
+def test_due_returns_the_most_overdue_schedules_first_up_to_limit(scene: Scene) -> None:
     now = scene.now_ms()
     for name, late in (("b", HOUR), ("a", 3 * HOUR), ("c", 2 * HOUR), ("later", -HOUR)):
         register(scene, name, late_ms=late)
@@ -76,13 +76,13 @@ def test_due_gives_the_oldest_first_up_to_a_limit(scene: Scene) -> None:
     assert scene.run(repeat.due(scene.queue, now_ms=0)) == ()
 
 
-def test_due_sweeps_a_name_without_a_record(scene: Scene) -> None:
+def test_due_drops_a_schedule_name_without_a_record(scene: Scene) -> None:
     scene.execute("ZADD", scene.keys.repeat, 5, "stray")
     assert scene.run(repeat.due(scene.queue, now_ms=9)) == ()
     assert scene.dump() == {}
 
 
-def test_advance_sets_the_next_run_or_sweeps_the_stray(scene: Scene) -> None:
+def test_advance_sets_the_next_run_or_drops_a_name_without_a_record(scene: Scene) -> None:
     register(scene)
     assert scene.run(repeat.advance(scene.queue, "n", next_run_ms=77)) is True
     assert scene.score("repeat", "n") == 77
@@ -91,7 +91,7 @@ def test_advance_sets_the_next_run_or_sweeps_the_stray(scene: Scene) -> None:
     assert scene.execute("EXISTS", scene.keys.repeat) == 0
 
 
-def test_an_upsert_can_count_its_first_run_from_the_server_s_now(scene: Scene) -> None:
+def test_upsert_computes_first_in_ms_from_server_time(scene: Scene) -> None:
     before = scene.now_ms()
     scene.run(repeat.upsert(scene.queue, "n", every_ms=50, template=b"t", first_in_ms=HOUR))
     assert before + HOUR <= (scene.score("repeat", "n") or 0) <= scene.now_ms() + HOUR
@@ -100,12 +100,12 @@ def test_an_upsert_can_count_its_first_run_from_the_server_s_now(scene: Scene) -
 @pytest.mark.parametrize(
     "first", [{}, {"first_run_ms": 1, "first_in_ms": 1}, {"first_in_ms": -1}, {"first_in_ms": "5"}]
 )
-def test_an_upsert_says_once_when_it_runs_first(first: dict[str, Any]) -> None:
+def test_upsert_requires_exactly_one_valid_first_run_argument(first: dict[str, Any]) -> None:
     with pytest.raises(InvalidInputError, match="first_"):
         repeat.upsert("q", "n", every_ms=50, template=b"t", **first)
 
 
-def test_upsert_registers_updates_or_leaves_alone(scene: Scene) -> None:
+def test_upsert_returns_registered_updated_or_unchanged(scene: Scene) -> None:
     def upsert(every_ms: int, template: bytes, first: int) -> Registration:
         return scene.run(repeat.upsert(scene.queue, "n", every_ms=every_ms, template=template, first_run_ms=first))
 
@@ -121,7 +121,7 @@ def test_upsert_registers_updates_or_leaves_alone(scene: Scene) -> None:
     assert scene.score("repeat", "n") == 950
 
 
-def test_a_fire_admits_the_occurrence_and_moves_the_score_in_one_step(scene: Scene) -> None:
+def test_fire_enqueues_the_job_and_advances_the_schedule(scene: Scene) -> None:
     first = register(scene, every_ms=HOUR, late_ms=5)
     scene.drop_tokens()
     job_id = scene.mint()
@@ -132,7 +132,7 @@ def test_a_fire_admits_the_occurrence_and_moves_the_score_in_one_step(scene: Sce
     assert scene.tokens() == 1
 
 
-def test_a_slot_fires_once_whoever_is_second(scene: Scene) -> None:
+def test_second_fire_of_the_same_run_returns_lost(scene: Scene) -> None:
     first = register(scene)
     assert fire(scene, "n", first).verdict is Firing.FIRED
     before = scene.dump()
@@ -141,7 +141,7 @@ def test_a_slot_fires_once_whoever_is_second(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize(("every_ms", "late_ms"), [(1_000, 10_500), (1_000, 999), (7, 10**9), (1, 86_400_000)])
-def test_a_late_tick_leaves_no_backlog_and_keeps_the_grid(scene: Scene, every_ms: int, late_ms: int) -> None:
+def test_late_fire_enqueues_one_job_and_stays_aligned_to_the_period(scene: Scene, every_ms: int, late_ms: int) -> None:
     first = register(scene, every_ms=every_ms, late_ms=late_ms)
     before = scene.now_ms()
     fired = fire(scene, "n", first)
@@ -154,7 +154,7 @@ def test_a_late_tick_leaves_no_backlog_and_keeps_the_grid(scene: Scene, every_ms
     assert scene.run(jobs.pending_size(scene.queue)) == 1
 
 
-def test_a_fast_host_fires_nothing_early(scene: Scene) -> None:
+def test_client_with_a_fast_clock_cannot_fire_early(scene: Scene) -> None:
     at = register(scene, late_ms=-60_000)
     host_now = scene.now_ms() + HOUR
     before = scene.dump()
@@ -165,13 +165,13 @@ def test_a_fast_host_fires_nothing_early(scene: Scene) -> None:
     assert scene.dump() == before
 
 
-def test_a_slow_host_sees_it_late_and_fires_the_slot_all_the_same(scene: Scene) -> None:
+def test_client_with_a_slow_clock_sees_no_due_run_but_can_fire_it(scene: Scene) -> None:
     first = register(scene, every_ms=60_000, late_ms=30_000)
     assert scene.run(repeat.due(scene.queue, now_ms=scene.now_ms() - HOUR)) == ()
     assert fire(scene, "n", first) == Fired(Firing.FIRED, first + 60_000)
 
 
-def test_an_id_that_is_taken_fires_nothing(scene: Scene) -> None:
+def test_fire_with_a_taken_job_id_returns_duplicate_and_writes_nothing(scene: Scene) -> None:
     first = register(scene)
     taken, finished = scene.minter.mint_many(2)
     scene.run(jobs.enqueue(scene.queue, taken, b"other"))
@@ -184,7 +184,7 @@ def test_an_id_that_is_taken_fires_nothing(scene: Scene) -> None:
     scene.execute("DEL", scene.keys.job(finished) + ":result")
 
 
-def test_an_occurrence_of_another_kind_is_refused(scene: Scene) -> None:
+def test_fire_rejects_a_non_job_id(scene: Scene) -> None:
     first = register(scene)
     call = repeat.fire(scene.queue, "n", score=str(first), job_id=scene.mint())
     refusal = scene.refusal(with_args(call, {2: scene.minter.mint("ORD")}))
@@ -192,7 +192,7 @@ def test_an_occurrence_of_another_kind_is_refused(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("end", ["completed", "failed", "dead", "removed"])
-def test_the_schedule_goes_on_whatever_becomes_of_an_occurrence(scene: Scene, end: str) -> None:
+def test_schedule_continues_after_a_run_completes_fails_or_is_removed(scene: Scene, end: str) -> None:
     score = register(scene, every_ms=1_000, late_ms=5_500)
     seen: list[str] = []
     for _ in range(3):
@@ -218,7 +218,7 @@ def test_the_schedule_goes_on_whatever_becomes_of_an_occurrence(scene: Scene, en
     assert len(seen) == 3
 
 
-def test_each_occurrence_has_a_fresh_id_in_mint_order(scene: Scene) -> None:
+def test_successive_runs_are_enqueued_in_id_order(scene: Scene) -> None:
     first = register(scene, every_ms=1_000, late_ms=3_500)
     one, two = scene.minter.mint_many(2)
     fire(scene, "n", first, one)
@@ -228,7 +228,7 @@ def test_each_occurrence_has_a_fresh_id_in_mint_order(scene: Scene) -> None:
     assert scene.run(jobs.browse(scene.queue)) == (two, one)
 
 
-def test_what_the_original_has_registered_is_fired_too(scene: Scene) -> None:
+def test_schedule_registered_by_the_original_implementation_is_fired(scene: Scene) -> None:
     first = scene.now_ms() - 10
     scene.execute("HSET", scene.keys.repeat_record("theirs"), "every_ms", HOUR, "template", b"\x83m\0\xff")
     scene.execute("ZADD", scene.keys.repeat, first, "theirs")
@@ -246,7 +246,7 @@ def test_what_the_original_has_registered_is_fired_too(scene: Scene) -> None:
     + [{"every_ms": text, "template": "t"} for text in ("x", "1.5", "-5", "", "1e3", "inf")]
     + [{"other": "x"}],
 )
-def test_a_record_that_cannot_be_read_is_dropped_and_hides_nobody(scene: Scene, record: dict[str, str]) -> None:
+def test_unreadable_schedule_is_unscheduled_and_does_not_block_others(scene: Scene, record: dict[str, str]) -> None:
     for name, value in record.items():
         scene.execute("HSET", scene.keys.repeat_record("bad"), name, value)
     scene.execute("ZADD", scene.keys.repeat, 1, "bad")
@@ -259,7 +259,7 @@ def test_a_record_that_cannot_be_read_is_dropped_and_hides_nobody(scene: Scene, 
     assert scene.run(jobs.pending_size(scene.queue)) == 0
 
 
-def test_a_name_that_is_no_text_hides_nobody(scene: Scene) -> None:
+def test_due_skips_a_non_utf8_schedule_name(scene: Scene) -> None:
     scene.execute("HSET", scene.keys.repeat.encode() + b":\xff", "every_ms", 5, "template", "t")
     scene.execute("ZADD", scene.keys.repeat, 1, b"\xff")
     good = register(scene, "good")
@@ -282,7 +282,7 @@ STRANGE += [b"\xc3", b"\xe2\x82", b"\xf0\x9f\x98", b"\xc3(", b"\xe2\x82(", *(b"%
 TEXTS = ["ü", "\u07ff", "\u0800", "\ud7ff", "\ue000", "\uffff", "\U00010000", "😀", "\U0010ffff", "\x7f", "a b"]
 
 
-def test_names_that_are_no_text_hide_nobody_however_many_there_are(scene: Scene) -> None:
+def test_many_non_utf8_names_do_not_crowd_out_due_schedules(scene: Scene) -> None:
     for kind, keep in (("repeat", {"every_ms": 5, "template": "t"}), ("cron", {"every_ms": 5})):
         key = scene.keys.base.encode() + kind.encode()
         for n, name in enumerate([*STRANGE, *(text.encode() for text in TEXTS)]):
@@ -295,7 +295,7 @@ def test_names_that_are_no_text_hide_nobody_however_many_there_are(scene: Scene)
     assert scene.execute("ZCARD", scene.keys.repeat) == len(STRANGE) + len(TEXTS)
 
 
-def test_a_record_of_another_type_is_dropped(scene: Scene) -> None:
+def test_fire_reports_a_wrong_type_record_as_unreadable(scene: Scene) -> None:
     scene.execute("SET", scene.keys.repeat_record("bad"), "x")
     scene.execute("ZADD", scene.keys.repeat, 1, "bad")
     assert scene.run(repeat.due(scene.queue, now_ms=9)) == (Due("bad", "1", 0, b""),)
@@ -304,7 +304,7 @@ def test_a_record_of_another_type_is_dropped(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("score", ["-inf", "-5", "0.5"])
-def test_a_score_that_is_no_instant_of_ours_fires_once_and_becomes_one(scene: Scene, score: str) -> None:
+def test_negative_or_fractional_next_run_fires_and_is_normalized(scene: Scene, score: str) -> None:
     register(scene, every_ms=1_000)
     scene.execute("ZADD", scene.keys.repeat, score, "n")
     before = scene.now_ms()
@@ -315,12 +315,12 @@ def test_a_score_that_is_no_instant_of_ours_fires_once_and_becomes_one(scene: Sc
     assert before <= fired.next_ms <= scene.now_ms() + 1_001
 
 
-def test_the_longest_period_keeps_its_score_an_integer(scene: Scene) -> None:
+def test_next_run_is_capped_at_2_pow_53_minus_1_for_the_longest_period(scene: Scene) -> None:
     first = register(scene, every_ms=2**53 - 1)
     assert fire(scene, "n", first) == Fired(Firing.FIRED, 2**53 - 1)
 
 
-def test_a_paused_queue_still_recurs(scene: Scene) -> None:
+def test_schedule_still_fires_on_a_paused_queue(scene: Scene) -> None:
     first = register(scene)
     scene.execute("HSET", scene.keys.meta, "paused", 1)
     job_id = scene.mint()
@@ -328,7 +328,7 @@ def test_a_paused_queue_still_recurs(scene: Scene) -> None:
     assert scene.run(metrics.state(scene.queue, job_id)) is State.PENDING
 
 
-def test_registering_the_earliest_run_wakes_one(scene: Scene) -> None:
+def test_register_pushes_a_wake_only_for_the_earliest_run(scene: Scene) -> None:
     register(scene, "a", late_ms=-HOUR)
     scene.drop_tokens()
     register(scene, "b", late_ms=-2 * HOUR)
@@ -337,7 +337,7 @@ def test_registering_the_earliest_run_wakes_one(scene: Scene) -> None:
     assert scene.tokens() == 1
 
 
-def test_the_originals_pump_of_enqueue_and_advance_still_works(scene: Scene) -> None:
+def test_schedule_can_still_be_run_with_separate_enqueue_and_advance_calls(scene: Scene) -> None:
     register(scene, every_ms=1_000, late_ms=100)
     host_now = scene.now_ms()
     (due,) = scene.run(repeat.due(scene.queue, now_ms=host_now))
@@ -346,7 +346,7 @@ def test_the_originals_pump_of_enqueue_and_advance_still_works(scene: Scene) -> 
     assert scene.score("repeat", "n") == host_now + 1_000
 
 
-def test_the_scripts_take_no_other_shape_of_score(scene: Scene) -> None:
+def test_fire_with_a_malformed_or_mismatched_score_returns_lost(scene: Scene) -> None:
     first = register(scene)
     call = repeat.fire(scene.queue, "n", score=str(first), job_id=scene.mint())
     for wrong in ("", "x", "nan", str(first + 1)):

@@ -36,7 +36,7 @@ def listener(server: Server, queue: str) -> RawClient:
     return client
 
 
-def test_a_look_tells_every_state(scene: Scene, queue: str) -> None:
+def test_statuses_reports_the_state_result_and_error_of_each_job(scene: Scene, queue: str) -> None:
     done, silent, unkept, active, pending, later, dead, _ = ids = mint(8)
     for each in (done, silent, unkept, active, dead):
         scene.run(jobs.enqueue(queue, each, b"{}"))
@@ -61,7 +61,7 @@ def test_a_look_tells_every_state(scene: Scene, queue: str) -> None:
 
 
 @pytest.mark.leaves_unsound("a row of a stranger's")
-def test_a_look_bears_rows_of_strangers(scene: Scene, queue: str, server: Server) -> None:
+def test_statuses_tolerates_malformed_rows(scene: Scene, queue: str, server: Server) -> None:
     first, second, third = mint(3)
     with server.client() as client:
         client.execute("SET", keys(queue).job(first), "no row")
@@ -74,7 +74,7 @@ def test_a_look_bears_rows_of_strangers(scene: Scene, queue: str, server: Server
     )
 
 
-def test_a_look_at_a_thousand_and_no_more(scene: Scene, queue: str) -> None:
+def test_statuses_accepts_1_to_1000_valid_ids(scene: Scene, queue: str) -> None:
     ids = mint(MAX_IDS)
     scene.run(jobs.enqueue_many(queue, [(each, b"{}") for each in ids[:10]]))
     found = scene.run(statuses(queue, ids))
@@ -86,7 +86,9 @@ def test_a_look_at_a_thousand_and_no_more(scene: Scene, queue: str) -> None:
         statuses(queue, ["JOB"])
 
 
-def test_what_is_kept_is_told_in_one_message_a_call(scene: Scene, queue: str, server: Server) -> None:
+def test_ids_with_stored_results_are_published_in_one_message_per_call(
+    scene: Scene, queue: str, server: Server
+) -> None:
     ids = mint(6)
     scene.run(jobs.enqueue_many(queue, [(each, b"{}") for each in ids]))
     scene.run(jobs.claim_many(queue, 6))
@@ -99,7 +101,7 @@ def test_what_is_kept_is_told_in_one_message_a_call(scene: Scene, queue: str, se
         assert heard(client, "over") == [ids[2:5], [ids[5]]]
 
 
-def test_every_death_is_published(scene: Scene, queue: str, server: Server) -> None:
+def test_dead_job_ids_are_published_on_the_results_channel(scene: Scene, queue: str, server: Server) -> None:
     failed, cancelled, lapsed = ids = mint(3)
     scene.run(jobs.enqueue_many(queue, [(each, b"{}") for each in ids]))
     with listener(server, queue) as client, server.client() as other:
@@ -114,7 +116,7 @@ def test_every_death_is_published(scene: Scene, queue: str, server: Server) -> N
         assert heard(client, "over") == [[failed], [cancelled], [lapsed]]
 
 
-def test_many_that_say_nothing_else_leave_what_the_call_says(scene: Scene, queue: str) -> None:
+def test_complete_many_uses_the_shared_result_for_jobs_without_one(scene: Scene, queue: str) -> None:
     ids = mint(3)
     scene.run(jobs.enqueue_many(queue, [(each, b"{}") for each in ids]))
     scene.run(jobs.claim_many(queue, 3))

@@ -22,7 +22,7 @@ def names(scene: Scene) -> list[str]:
 # The registry
 
 
-def test_a_worker_says_that_it_lives_and_what_it_holds(scene: Scene) -> None:
+def test_heartbeat_registers_the_worker_and_its_info(scene: Scene) -> None:
     before = scene.now_ms()
     assert scene.run(workers.beat(scene.queue, "w1", b'{"jobs": []}')) == 1
     assert scene.run(workers.beat(scene.queue, "w2 ü", '{"jobs": 1}')) == 2
@@ -32,7 +32,7 @@ def test_a_worker_says_that_it_lives_and_what_it_holds(scene: Scene) -> None:
     assert all(0 <= each.silent_ms <= scene.now_ms() - before for each in seen.values())
 
 
-def test_the_latest_seen_comes_first_and_says_how_long_it_was_silent(scene: Scene) -> None:
+def test_seen_lists_the_most_recent_worker_first_with_silent_ms(scene: Scene) -> None:
     now = scene.now_ms()
     for name, ago in (("b", 5_000), ("a", 90_000), ("c", 20_000)):
         scene.run(workers.beat(scene.queue, name, b"{}"))
@@ -43,7 +43,7 @@ def test_the_latest_seen_comes_first_and_says_how_long_it_was_silent(scene: Scen
     assert all(0 <= each.silent_ms - ago <= took for each, ago in zip(seen, (5_000, 20_000, 90_000), strict=True))
 
 
-def test_a_worker_that_says_farewell_is_gone(scene: Scene) -> None:
+def test_unregister_removes_the_worker(scene: Scene) -> None:
     scene.run(workers.beat(scene.queue, "a", b"{}"))
     scene.run(workers.beat(scene.queue, "b", b"{}"))
     assert scene.run(workers.unregister(scene.queue, "a")) == 1
@@ -52,7 +52,7 @@ def test_a_worker_that_says_farewell_is_gone(scene: Scene) -> None:
     assert scene.dump() == {}
 
 
-def test_a_worker_that_was_not_seen_for_long_is_forgotten(scene: Scene) -> None:
+def test_heartbeat_removes_workers_silent_for_longer_than_forget_ms(scene: Scene) -> None:
     scene.run(workers.beat(scene.queue, "dead", b"{}"))
     scene.execute("ZADD", scene.keys.workers, scene.now_ms() - workers.FORGET_MS - 1, "dead")
     assert names(scene) == ["dead"]
@@ -63,7 +63,7 @@ def test_a_worker_that_was_not_seen_for_long_is_forgotten(scene: Scene) -> None:
     assert scene.run(workers.beat(scene.queue, "other", b"{}", forget_ms=30_000)) == 1
 
 
-def test_a_worker_whose_record_is_lost_is_still_seen(scene: Scene) -> None:
+def test_worker_with_missing_info_is_still_listed(scene: Scene) -> None:
     scene.run(workers.beat(scene.queue, "w", b'{"a": 1}'))
     scene.execute("DEL", scene.keys.workers_info)
     (seen,) = scene.run(workers.seen(scene.queue))
@@ -71,7 +71,7 @@ def test_a_worker_whose_record_is_lost_is_still_seen(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("name", ["", "a\nb", None, 5, b"w"])
-def test_a_name_that_is_none(name: Any) -> None:
+def test_invalid_worker_name_is_rejected(name: Any) -> None:
     with pytest.raises(InvalidInputError, match="worker name"):
         workers.beat("q", name, b"{}")
     with pytest.raises(InvalidInputError, match="worker name"):
@@ -79,7 +79,7 @@ def test_a_name_that_is_none(name: Any) -> None:
 
 
 @pytest.mark.parametrize("info", [b"", "", None, 5, {}])
-def test_a_record_that_is_none(info: Any) -> None:
+def test_invalid_worker_info_or_forget_ms_is_rejected(info: Any) -> None:
     with pytest.raises(InvalidInputError):
         workers.beat("q", "w", info)
     with pytest.raises(InvalidInputError):
@@ -97,7 +97,7 @@ def make_active(scene: Scene, count: int, group: str | None = None) -> list[str]
     return ids
 
 
-def test_live_stale_and_gone_are_told_apart(scene: Scene) -> None:
+def test_keep_leases_renews_valid_leases_and_reports_the_rest_as_lost(scene: Scene) -> None:
     live, stale, waiting, gone = *make_active(scene, 3), scene.mint()
     scene.run(jobs.release(scene.queue, waiting, 1))
     ghost = scene.ghost("active", scene.now_ms() + HOUR)
@@ -117,7 +117,7 @@ def test_live_stale_and_gone_are_told_apart(scene: Scene) -> None:
     assert scene.snapshot().rows.keys() == {live, stale, waiting}
 
 
-def test_a_kept_lease_outlives_its_first_deadline(scene: Scene) -> None:
+def test_renewed_lease_is_not_swept_or_reaped(scene: Scene) -> None:
     (job_id,) = make_active(scene, 1)
     scene.lapse(job_id)
     scene.run(workers.keep_leases(scene.queue, [(job_id, 1)]))
@@ -125,7 +125,7 @@ def test_a_kept_lease_outlives_its_first_deadline(scene: Scene) -> None:
     assert scene.run(jobs.reap(scene.queue)) == 0
 
 
-def test_many_in_one_call(scene: Scene) -> None:
+def test_keep_leases_renews_300_leases_in_one_call(scene: Scene) -> None:
     ids = make_active(scene, 300)
     assert scene.run(workers.keep_leases(scene.queue, [(i, 1) for i in ids], field=True)) == KeptLeases((), {})
     scene.run(jobs.complete_many(scene.queue, [(i, 1) for i in ids]))
@@ -133,7 +133,7 @@ def test_many_in_one_call(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("lease", [2**53 - 1, 2**53 - 1 - 1_000_000_000_000, 2**46])
-def test_a_lease_beyond_all_time_is_refused_or_kept_whole(scene: Scene, lease: int) -> None:
+def test_huge_lease_is_either_rejected_without_writing_or_applied_in_full(scene: Scene, lease: int) -> None:
     (job_id,) = make_active(scene, 1)
     before = scene.dump()
     call = workers.keep_leases(scene.queue, [(job_id, 1)], lease_ms=1, field=True)
@@ -146,20 +146,20 @@ def test_a_lease_beyond_all_time_is_refused_or_kept_whole(scene: Scene, lease: i
         scene.run(jobs.complete(scene.queue, job_id, 1))
 
 
-def test_the_server_refuses_a_list_of_another_shape(scene: Scene) -> None:
+def test_server_rejects_an_invalid_lease_in_keep_leases(scene: Scene) -> None:
     (job_id,) = make_active(scene, 1)
     call = workers.keep_leases(scene.queue, [(job_id, 1)])
     for changes in ({1: "0"}, {1: "x"}, {1: ""}):
         assert "lease" in str(scene.refusal(with_args(call, changes)))
 
 
-def test_keeping_nothing_is_refused() -> None:
+def test_keep_leases_rejects_an_empty_list() -> None:
     for nothing in ([], (), iter([])):
         with pytest.raises(InvalidInputError, match="at least one"):
             workers.keep_leases("q", nothing)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(("job_id", "token", "lease"), [("x", 1, 5), (JOB_ID, 0, 5), (JOB_ID, "01", 5), (JOB_ID, 1, 0)])
-def test_what_cannot_be_kept(job_id: str, token: Any, lease: int) -> None:
+def test_keep_leases_rejects_an_invalid_id_token_or_lease(job_id: str, token: Any, lease: int) -> None:
     with pytest.raises(InvalidInputError):
         workers.keep_leases("q", [(job_id, token)], lease_ms=lease)

@@ -38,7 +38,7 @@ def test_an_obliterated_child_counts_as_dead_in_any_state(scene: Scene) -> None:
     assert scene.row(active.id)[b"last_error"].decode() == f"child {active.children[0].id} failed: obliterated"
 
 
-def test_obliterate_delivers_what_children_had_returned(scene: Scene) -> None:
+def test_obliterate_delivers_queued_child_results_to_the_parent(scene: Scene) -> None:
     gone = beside(scene, "gone")
     child = node(gone)
     root = begun(scene, child, at=gone)
@@ -48,7 +48,7 @@ def test_obliterate_delivers_what_children_had_returned(scene: Scene) -> None:
     assert scene.run(flows.children_values(scene.queue, root.id)) == {child.id: b"r"}
 
 
-def test_obliterating_the_copy_of_an_interrupted_flow_leaves_nobody_waiting(scene: Scene) -> None:
+def test_obliterating_the_root_queue_of_an_interrupted_flow_leaves_no_parent_waiting(scene: Scene) -> None:
     gone = beside(scene, "gone")
     runs, dies = node(scene, node(scene)), node(scene, node(gone))
     add_in_part(scene, node(gone, runs, dies), 2)
@@ -56,7 +56,7 @@ def test_obliterating_the_copy_of_an_interrupted_flow_leaves_nobody_waiting(scen
     assert (work_off(scene), state(scene, dies)) == ([runs.children[0].id, runs.id], State.DEAD)
 
 
-def test_a_notice_that_its_parent_refuses_is_kept_and_holds_up_no_other(scene: Scene) -> None:
+def test_refused_parent_notice_is_kept_and_does_not_block_other_notices(scene: Scene) -> None:
     gone = beside(scene, "gone")
     broken, sound = node(scene, node(gone)), node(scene, node(gone))
     add(scene, broken)
@@ -71,7 +71,7 @@ def test_a_notice_that_its_parent_refuses_is_kept_and_holds_up_no_other(scene: S
 
 
 @pytest.mark.parametrize("marked", [True, False], ids=["now", "by an earlier version"])
-def test_the_parent_of_a_deleted_child_stays_dead(scene: Scene, marked: bool) -> None:
+def test_parent_of_a_deleted_child_cannot_be_retried(scene: Scene, marked: bool) -> None:
     gone = beside(scene, "gone")
     root = node(scene, node(gone))
     add(scene, root)
@@ -83,7 +83,7 @@ def test_the_parent_of_a_deleted_child_stays_dead(scene: Scene, marked: bool) ->
     assert (type(refusal), refusal.reply) == (StateError, f"EMQSTATE {root.children[0].id} is a deleted child")
 
 
-def test_a_child_whose_own_error_sounds_like_a_deletion_is_waited_for(scene: Scene) -> None:
+def test_parent_can_be_retried_when_the_child_error_text_is_just_removed(scene: Scene) -> None:
     child = node(scene)
     root = begun(scene, child)
     die(scene, child, "removed")
@@ -92,7 +92,7 @@ def test_a_child_whose_own_error_sounds_like_a_deletion_is_waited_for(scene: Sce
     assert list(claimed(scene)) == [child.id]
 
 
-def test_a_late_notice_of_an_earlier_flow_does_not_hide_a_deleted_child(scene: Scene) -> None:
+def test_parent_of_a_deleted_child_cannot_be_retried_after_a_stale_notice(scene: Scene) -> None:
     other = beside(scene, "other")
     again, deleted = node(other), node(scene)
     root = node(scene, again, deleted)

@@ -19,7 +19,7 @@ DAY_MS = 86_400_000
 # Adding
 
 
-def test_a_flow_is_held_and_its_leaves_are_claimable(scene: Scene) -> None:
+def test_added_flow_has_waiting_parents_and_pending_leaves(scene: Scene) -> None:
     leaves = [node(scene), node(scene)]
     middle = node(scene, leaves[1])
     root = node(scene, leaves[0], middle)
@@ -46,13 +46,13 @@ def test_a_flow_is_held_and_its_leaves_are_claimable(scene: Scene) -> None:
     assert subkeys(scene, root) == {"dependencies": -1}
 
 
-def test_a_flow_of_a_thousand_children_leaves_no_more_tokens_than_allowed(scene: Scene) -> None:
+def test_flow_with_1000_children_pushes_at_most_64_wakes(scene: Scene) -> None:
     root = node(scene, *(node(scene) for _ in range(1_000)))
     assert set(add(scene, root)) == {Admission.ADMITTED}
     assert (waits_for(scene, root), scene.tokens(), scene.run(jobs.pending_size(scene.queue))) == (1_000, 64, 1_000)
 
 
-def test_many_flows_of_one_queue_are_one_call(scene: Scene) -> None:
+def test_add_bulk_adds_flows_of_one_queue_in_a_single_call(scene: Scene) -> None:
     roots = [node(scene, node(scene), node(scene)) for _ in range(3)]
     plan = flows.add_bulk(roots)
     call = next(plan)
@@ -64,7 +64,7 @@ def test_many_flows_of_one_queue_are_one_call(scene: Scene) -> None:
     assert {verdict for given in again for verdict in given.values()} == {Admission.DUPLICATE}
 
 
-def test_no_flow_is_no_call(scene: Scene) -> None:
+def test_add_bulk_with_no_flows_returns_an_empty_tuple(scene: Scene) -> None:
     assert scene.finish(flows.add_bulk([])) == ()
 
 
@@ -72,7 +72,7 @@ def test_no_flow_is_no_call(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("in_one_call", [True, False])
-def test_the_last_child_releases_its_parent_with_one_token(scene: Scene, in_one_call: bool) -> None:
+def test_last_child_makes_its_parent_pending_and_pushes_one_wake(scene: Scene, in_one_call: bool) -> None:
     children = [node(scene) for _ in range(3)]
     root = begun(scene, *children)
     scene.drop_tokens()
@@ -89,7 +89,7 @@ def test_the_last_child_releases_its_parent_with_one_token(scene: Scene, in_one_
     assert list(claimed(scene)) == [root.id]
 
 
-def test_a_parent_reads_what_its_children_have_left(scene: Scene) -> None:
+def test_children_values_returns_the_result_of_each_child(scene: Scene) -> None:
     children = [node(scene) for _ in range(3)]
     root = begun(scene, *children)
     results = [b"", b'{"a": 1}', b"\0any\0byte\xff"]
@@ -101,7 +101,7 @@ def test_a_parent_reads_what_its_children_have_left(scene: Scene) -> None:
     assert scene.run(flows.ignored_failures(scene.queue, root.id)) == {}
 
 
-def test_a_single_completion_keeps_its_result_too(scene: Scene) -> None:
+def test_complete_stores_a_child_result_for_the_parent_and_under_its_result_key(scene: Scene) -> None:
     child = node(scene)
     root = begun(scene, child)
     scene.run(jobs.complete(scene.queue, child.id, 1, result="r", result_ttl_ms=60_000))
@@ -109,7 +109,7 @@ def test_a_single_completion_keeps_its_result_too(scene: Scene) -> None:
     assert scene.execute("GET", scene.keys.job(child.id) + ":result") == b"r"
 
 
-def test_a_child_counts_when_its_first_holder_completes_it_after_a_lapse(scene: Scene) -> None:
+def test_child_completed_after_its_lease_expired_counts_for_the_parent(scene: Scene) -> None:
     child, other = node(scene), node(scene)
     root = begun(scene, child, other)
     scene.lapse(child.id)
@@ -118,7 +118,7 @@ def test_a_child_counts_when_its_first_holder_completes_it_after_a_lapse(scene: 
     assert (waits_for(scene, root), state(scene, child)) == (1, State.ABSENT)
 
 
-def test_a_finished_parent_leaves_its_subkeys_for_a_day(scene: Scene) -> None:
+def test_subkeys_of_a_completed_parent_expire_after_a_day(scene: Scene) -> None:
     child = node(scene)
     root = begun(scene, child, node(scene, dies=OnDeath.IGNORE))
     complete(scene, child)
@@ -130,7 +130,7 @@ def test_a_finished_parent_leaves_its_subkeys_for_a_day(scene: Scene) -> None:
     assert all(DAY_MS - 60_000 < ttl <= DAY_MS for ttl in left.values())
 
 
-def test_a_batch_with_one_parent_in_it_leaves_no_book_of_another(scene: Scene) -> None:
+def test_complete_many_keeps_subkeys_only_for_the_parent_in_the_batch(scene: Scene) -> None:
     child = node(scene)
     root = node(scene, child)
     flat = scene.mint()
@@ -147,12 +147,12 @@ def test_a_batch_with_one_parent_in_it_leaves_no_book_of_another(scene: Scene) -
 # Bad input
 
 
-def test_a_flow_needs_a_child(scene: Scene) -> None:
+def test_flow_without_children_is_rejected(scene: Scene) -> None:
     with pytest.raises(InvalidInputError, match="no child"):
         flows.add(node(scene))
 
 
-def test_an_id_twice_is_refused(scene: Scene) -> None:
+def test_duplicate_id_in_a_flow_is_rejected(scene: Scene) -> None:
     child = node(scene)
     with pytest.raises(InvalidInputError, match=f"{child.id} twice"):
         flows.add(node(scene, child, node(scene, child)))
@@ -174,7 +174,7 @@ def test_a_cycle_is_refused(scene: Scene) -> None:
         flows.add(node(scene, node(scene), itself))
 
 
-def test_a_hundred_levels_are_the_most(scene: Scene) -> None:
+def test_flow_deeper_than_100_levels_is_rejected(scene: Scene) -> None:
     flows.add(deep(scene, 100)[-1])
     chain = deep(scene, 101)
     with pytest.raises(InvalidInputError, match=f"deeper than 100 levels, at {chain[0].id}"):
@@ -196,7 +196,7 @@ def test_a_hundred_levels_are_the_most(scene: Scene) -> None:
         ({"on_death": None}, InvalidInputError),
     ],
 )
-def test_a_node_that_is_none(scene: Scene, change: dict[str, Any], error: type[Exception]) -> None:
+def test_node_with_invalid_fields_is_rejected(scene: Scene, change: dict[str, Any], error: type[Exception]) -> None:
     fields: dict[str, Any] = {"queue": scene.queue, "id": scene.mint(), "payload": "p"}
     wrong = Node(**fields | change)
     with pytest.raises(error):
@@ -205,6 +205,6 @@ def test_a_node_that_is_none(scene: Scene, change: dict[str, Any], error: type[E
         flows.add("x")  # type: ignore[arg-type]
 
 
-def test_the_server_refuses_an_id_of_another_kind_before_the_first_write(scene: Scene) -> None:
+def test_server_rejects_a_non_job_id_before_writing(scene: Scene) -> None:
     call = next(flows.add(node(scene, node(scene), node(scene))))
     assert isinstance(scene.refusal(with_args(call, {5: "ORD0NgWEfAEJfs"})), KindError)

@@ -15,7 +15,7 @@ from support.call_runner import Scene
 from support.flow_scenes import add, add_in_part, begun, claimed, deliver, die, everything, finish, node, state
 
 
-def test_adding_again_at_any_time_runs_nothing_again(scene: Scene, other: Scene) -> None:
+def test_re_adding_a_cross_queue_flow_at_any_stage_changes_nothing(scene: Scene, other: Scene) -> None:
     leaves = [node(other), node(other), node(scene)]
     middle = node(other, leaves[1])
     root = node(scene, leaves[0], middle, leaves[2])
@@ -45,7 +45,7 @@ def test_adding_again_at_any_time_runs_nothing_again(scene: Scene, other: Scene)
     assert state(scene, root) is State.DEAD
 
 
-def test_adding_again_when_all_is_done_runs_nothing_again(scene: Scene, other: Scene) -> None:
+def test_re_adding_a_finished_flow_reruns_no_job(scene: Scene, other: Scene) -> None:
     leaf = node(other)
     middle = node(other, leaf)
     root = node(scene, middle)
@@ -61,7 +61,7 @@ def test_adding_again_when_all_is_done_runs_nothing_again(scene: Scene, other: S
     assert scene.run(jobs.pending_size(other.queue)) == 0
 
 
-def test_a_kept_result_of_the_parent_keeps_the_whole_flow_from_running_again(scene: Scene, other: Scene) -> None:
+def test_stored_parent_result_prevents_the_flow_from_running_again(scene: Scene, other: Scene) -> None:
     child = node(other)
     root = begun(scene, child, at=other)
     finish(other, child)
@@ -76,7 +76,9 @@ def test_a_kept_result_of_the_parent_keeps_the_whole_flow_from_running_again(sce
 
 
 @pytest.mark.parametrize("calls", range(1, 4))
-def test_a_flow_that_was_added_in_part_goes_on_from_there(scene: Scene, other: Scene, third: Scene, calls: int) -> None:
+def test_re_adding_a_partly_added_flow_adds_the_missing_jobs(
+    scene: Scene, other: Scene, third: Scene, calls: int
+) -> None:
     leaf = node(third)
     middle = node(other, leaf)
     near, far = node(scene), node(other)
@@ -118,9 +120,7 @@ def test_a_wide_flow_is_added_in_a_few_calls(scene: Scene, other: Scene) -> None
     assert scene.run(jobs.pending_size(other.queue)) == 250
 
 
-def test_a_parent_that_was_removed_and_is_added_again_counts_what_has_ended_elsewhere(
-    scene: Scene, other: Scene
-) -> None:
+def test_re_added_parent_counts_children_that_finished_in_another_queue(scene: Scene, other: Scene) -> None:
     done, dead, alive = node(other), node(other, dies=OnDeath.IGNORE), node(other)
     root = begun(scene, done, dead, alive, at=other)
     scene.run(admin.remove_job(scene.queue, root.id))

@@ -15,7 +15,7 @@ def again_changes_nothing(scene: Scene, root: Node) -> None:
     assert everything(scene) == before
 
 
-def test_adding_again_at_any_time_changes_nothing(scene: Scene) -> None:
+def test_re_adding_a_flow_at_any_stage_changes_nothing(scene: Scene) -> None:
     leaves = [node(scene), node(scene)]
     middle = node(scene, leaves[1])
     root = node(scene, leaves[0], middle)
@@ -30,7 +30,7 @@ def test_adding_again_at_any_time_changes_nothing(scene: Scene) -> None:
         again_changes_nothing(scene, root)
 
 
-def test_adding_again_after_a_death_changes_nothing(scene: Scene) -> None:
+def test_re_adding_a_flow_after_a_child_died_changes_nothing(scene: Scene) -> None:
     leaves = [node(scene), node(scene), node(scene, dies=OnDeath.IGNORE)]
     middle = node(scene, leaves[1], leaves[2])
     root = begun(scene, leaves[0], middle)
@@ -48,7 +48,7 @@ def test_adding_again_after_a_death_changes_nothing(scene: Scene) -> None:
         again_changes_nothing(scene, root)
 
 
-def test_a_kept_result_outlives_the_subkeys_and_the_flow_does_not_run_again(scene: Scene) -> None:
+def test_stored_parent_result_prevents_a_rerun_after_its_subkeys_expire(scene: Scene) -> None:
     child = node(scene)
     root = begun(scene, child)
     complete(scene, child)
@@ -59,7 +59,7 @@ def test_a_kept_result_outlives_the_subkeys_and_the_flow_does_not_run_again(scen
     again_changes_nothing(scene, root)
 
 
-def test_a_parent_that_was_removed_and_is_added_again_counts_what_has_ended_meanwhile(scene: Scene) -> None:
+def test_re_added_parent_counts_children_that_finished_while_it_was_removed(scene: Scene) -> None:
     done, dead, alive = node(scene), node(scene, dies=OnDeath.IGNORE), node(scene)
     middle = node(scene, node(scene))
     root = begun(scene, done, dead, alive, middle)
@@ -77,7 +77,7 @@ def test_a_parent_that_was_removed_and_is_added_again_counts_what_has_ended_mean
     assert state(scene, root) is State.PENDING
 
 
-def test_a_parent_that_is_added_again_over_a_dead_child_dies_of_it(scene: Scene) -> None:
+def test_re_added_parent_dies_if_its_child_is_dead(scene: Scene) -> None:
     child = node(scene)
     root = begun(scene, child)
     die(scene, child)

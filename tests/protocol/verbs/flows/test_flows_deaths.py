@@ -17,7 +17,7 @@ from support.flow_scenes import DEATHS, add, begun, claimed, complete, deep, die
 
 
 @pytest.mark.parametrize("dies", OnDeath)
-def test_a_death_by_its_policy(scene: Scene, dies: OnDeath) -> None:
+def test_dead_child_fails_the_parent_or_is_ignored_according_to_on_death(scene: Scene, dies: OnDeath) -> None:
     child, other = node(scene, dies=dies), node(scene)
     root = begun(scene, child, other)
     before = scene.now_ms()
@@ -36,7 +36,7 @@ def test_a_death_by_its_policy(scene: Scene, dies: OnDeath) -> None:
         assert scene.run(metrics.counts(scene.queue)).failed == 2
 
 
-def test_a_death_goes_up_through_eight_levels(scene: Scene) -> None:
+def test_child_death_propagates_up_eight_levels(scene: Scene) -> None:
     chain = deep(scene, 8)
     add(scene, chain[-1])
     claimed(scene)
@@ -48,7 +48,7 @@ def test_a_death_goes_up_through_eight_levels(scene: Scene) -> None:
     assert scene.run(metrics.counts(scene.queue)).failed == 8
 
 
-def test_a_death_stops_where_it_is_ignored(scene: Scene) -> None:
+def test_child_death_stops_propagating_at_an_ignore_policy(scene: Scene) -> None:
     leaf = node(scene)
     middle = node(scene, leaf, dies=OnDeath.IGNORE)
     top = node(scene, middle)
@@ -58,7 +58,7 @@ def test_a_death_stops_where_it_is_ignored(scene: Scene) -> None:
     assert states == [State.DEAD, State.DEAD, State.PENDING, State.AWAITING_CHILDREN]
 
 
-def test_completions_go_up_through_eight_levels(scene: Scene) -> None:
+def test_completions_release_parents_up_eight_levels(scene: Scene) -> None:
     chain = deep(scene, 8)
     add(scene, chain[-1])
     for each in chain:
@@ -69,7 +69,7 @@ def test_completions_go_up_through_eight_levels(scene: Scene) -> None:
 
 @pytest.mark.parametrize("how", DEATHS)
 @pytest.mark.parametrize("dies", OnDeath)
-def test_every_death_reaches_the_parent(scene: Scene, how: str, dies: OnDeath) -> None:
+def test_every_cause_of_child_death_is_reported_to_the_parent(scene: Scene, how: str, dies: OnDeath) -> None:
     child, other = node(scene, dies=dies), node(scene)
     root = begun(scene, child, other)
     DEATHS[how](scene, child)
@@ -85,7 +85,7 @@ def test_every_death_reaches_the_parent(scene: Scene, how: str, dies: OnDeath) -
 # One child, one count
 
 
-def test_a_child_that_was_ignored_counts_no_more_when_it_succeeds_later(scene: Scene) -> None:
+def test_ignored_dead_child_is_not_counted_again_when_its_retry_succeeds(scene: Scene) -> None:
     child, other = node(scene, dies=OnDeath.IGNORE), node(scene)
     root = begun(scene, child, other)
     die(scene, child)
@@ -96,7 +96,7 @@ def test_a_child_that_was_ignored_counts_no_more_when_it_succeeds_later(scene: S
     assert scene.run(flows.children_values(scene.queue, root.id)) == {}
 
 
-def test_a_parent_that_failed_waits_again_until_its_child_succeeds(scene: Scene) -> None:
+def test_retried_parent_waits_until_its_failed_child_succeeds(scene: Scene) -> None:
     child, other = node(scene), node(scene)
     root = begun(scene, child, other)
     die(scene, child)
@@ -112,7 +112,7 @@ def test_a_parent_that_failed_waits_again_until_its_child_succeeds(scene: Scene)
     assert scene.run(flows.children_values(scene.queue, root.id)) == {child.id: b"r", other.id: b""}
 
 
-def test_a_dead_parent_is_not_released_but_its_count_goes_on(scene: Scene) -> None:
+def test_dead_parent_stays_dead_but_keeps_counting_completed_children(scene: Scene) -> None:
     child, other = node(scene), node(scene)
     root = begun(scene, child, other)
     die(scene, child)
@@ -125,7 +125,7 @@ def test_a_dead_parent_is_not_released_but_its_count_goes_on(scene: Scene) -> No
     assert (state(scene, root), scene.places(root.id)) == (State.PENDING, ["pending"])
 
 
-def test_a_child_that_dies_again_kills_the_held_parent_again(scene: Scene) -> None:
+def test_retried_child_that_dies_again_fails_the_retried_parent(scene: Scene) -> None:
     child = node(scene)
     root = begun(scene, child)
     die(scene, child, error="first")
@@ -138,7 +138,7 @@ def test_a_child_that_dies_again_kills_the_held_parent_again(scene: Scene) -> No
 
 
 @pytest.mark.parametrize("how", ["removed", "purged", "purged by hand"])
-def test_what_becomes_of_a_dead_child_does_not_change_the_record(scene: Scene, how: str) -> None:
+def test_deleting_a_dead_child_keeps_its_failure_on_the_parent(scene: Scene, how: str) -> None:
     child = node(scene)
     root = begun(scene, child)
     die(scene, child)
@@ -155,7 +155,7 @@ def test_what_becomes_of_a_dead_child_does_not_change_the_record(scene: Scene, h
 
 
 @pytest.mark.parametrize("how", ["removed", "purged", "purged by hand"])
-def test_a_held_parent_does_not_wait_for_a_dead_child_that_is_gone(scene: Scene, how: str) -> None:
+def test_deleting_a_dead_child_fails_its_retried_parent(scene: Scene, how: str) -> None:
     child = node(scene)
     root = begun(scene, child)
     die(scene, child)
@@ -171,7 +171,7 @@ def test_a_held_parent_does_not_wait_for_a_dead_child_that_is_gone(scene: Scene,
     assert list(scene.run(flows.failures(scene.queue, root.id)).values()) == [how.split()[0].encode()]
 
 
-def test_a_signal_to_a_parent_that_is_gone_is_dropped(scene: Scene) -> None:
+def test_notice_to_a_removed_parent_is_dropped(scene: Scene) -> None:
     children = [node(scene), node(scene), node(scene, dies=OnDeath.IGNORE)]
     root = node(scene, *children)
     add(scene, root)
@@ -184,7 +184,7 @@ def test_a_signal_to_a_parent_that_is_gone_is_dropped(scene: Scene) -> None:
     assert not [key for key in scene.dump() if root.id.encode() in key]
 
 
-def test_a_signal_to_a_job_that_only_took_the_parents_id_is_dropped(scene: Scene) -> None:
+def test_notice_to_a_job_that_reused_the_parent_id_is_dropped(scene: Scene) -> None:
     child = node(scene)
     root = node(scene, child)
     add(scene, root)
@@ -196,7 +196,7 @@ def test_a_signal_to_a_job_that_only_took_the_parents_id_is_dropped(scene: Scene
     complete(scene, root)
 
 
-def test_removing_a_held_parent_is_a_death_to_its_own(scene: Scene) -> None:
+def test_removing_a_waiting_parent_fails_the_grandparent(scene: Scene) -> None:
     middle = node(scene, node(scene))
     root = node(scene, middle)
     add(scene, root)
@@ -205,7 +205,7 @@ def test_removing_a_held_parent_is_a_death_to_its_own(scene: Scene) -> None:
     assert scene.run(flows.failures(scene.queue, root.id)) == {middle.id: b"removed"}
 
 
-def test_cancelling_a_held_parent_makes_it_dead_and_its_children_go_on(scene: Scene) -> None:
+def test_cancelling_a_waiting_parent_makes_it_dead_and_its_children_still_run(scene: Scene) -> None:
     child = node(scene)
     root = node(scene, child)
     add(scene, root)

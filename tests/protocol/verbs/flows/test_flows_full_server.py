@@ -51,7 +51,7 @@ def three_levels(scene: Scene, other: Scene) -> Node:
 
 
 @pytest.mark.parametrize("name", ["", "other"])
-def test_wherever_the_server_fills_up_the_flow_is_whole_or_leaves_nothing(scene: Scene, name: str) -> None:
+def test_flow_is_all_or_nothing_when_the_server_fills_up_at_any_step(scene: Scene, name: str) -> None:
     other, outcomes = beside(scene, name), []
     for first in range(1, 15):
         root = three_levels(scene, other)
@@ -92,7 +92,7 @@ def test_an_interrupted_flow_is_finished_on_the_full_server(scene: Scene, name: 
 
 
 @pytest.mark.parametrize("stored", [1, 3])
-def test_the_copy_of_an_earlier_version_goes_at_once_if_it_has_no_root(scene: Scene, stored: int) -> None:
+def test_rootless_flow_backup_without_a_ttl_is_deleted_on_a_full_server(scene: Scene, stored: int) -> None:
     plan = flows.add(three_levels(scene, beside(scene, "other")))
     call = next(plan)
     while stored:

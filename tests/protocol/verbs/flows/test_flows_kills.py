@@ -69,7 +69,7 @@ def pump(other: Scene, batch: int) -> Iterator[Any]:
 
 
 @pytest.mark.slow
-def test_two_pumps_in_any_order_killed_at_any_point(scene: Scene, other: Scene) -> None:
+def test_interleaved_and_restarted_pumps_release_each_parent_once(scene: Scene, other: Scene) -> None:
     _, released, doomed = thousand(scene, other)
     random, seen = Random(7), Counter[str]()
     pumps = [pump(other, random.randint(1, 30)) for _ in range(2)]

@@ -54,7 +54,7 @@ def one_by_one(scene: Scene, plan: Plan[Any]) -> Plan[None]:
 
 
 @pytest.mark.parametrize("backlog", [3, 600])
-def test_no_child_can_start_before_the_flow_is_whole(scene: Scene, backlog: int) -> None:
+def test_no_child_is_pending_until_the_whole_flow_is_added(scene: Scene, backlog: int) -> None:
     scene.run(jobs.enqueue_many(scene.queue, [(scene.mint(), b"p") for _ in range(backlog)]))
     root = wide(scene, 600)
     seen = [(len(call.args), pending(scene) - backlog) for call in one_by_one(scene, flows.add(root))]
@@ -64,7 +64,7 @@ def test_no_child_can_start_before_the_flow_is_whole(scene: Scene, backlog: int)
 
 
 @pytest.mark.parametrize("calls", range(2, BUILT + 1))
-def test_a_sender_that_dies_leaves_all_or_nothing(scene: Scene, calls: int) -> None:
+def test_flow_is_all_or_nothing_when_the_sender_dies(scene: Scene, calls: int) -> None:
     root = wide(scene)
     add_in_part(scene, root, calls)
     assert (pending(scene), found(scene)) == (0, [])
@@ -77,7 +77,7 @@ def test_a_sender_that_dies_leaves_all_or_nothing(scene: Scene, calls: int) -> N
 
 
 @pytest.mark.parametrize("calls", range(1, BUILT + 2))
-def test_a_second_sender_of_the_same_flow_doubles_nothing(scene: Scene, calls: int) -> None:
+def test_second_sender_of_the_same_flow_creates_no_duplicate_jobs(scene: Scene, calls: int) -> None:
     root = node(scene, wide(scene, 100), wide(scene, 5))
     ran: list[str] = []
     for done, _ in enumerate(one_by_one(scene, flows.add(root)), 1):
@@ -94,7 +94,7 @@ def test_the_next_sender_finishes_an_abandoned_flow(scene: Scene) -> None:
     assert pending(scene) == 240
 
 
-def test_what_is_refused_writes_nothing(scene: Scene) -> None:
+def test_duplicate_or_conflicting_flow_writes_nothing(scene: Scene) -> None:
     root = wide(scene)
     add(scene, root)
     before = everything(scene)
@@ -106,7 +106,7 @@ def test_what_is_refused_writes_nothing(scene: Scene) -> None:
     assert everything(scene) == before
 
 
-def test_an_id_taken_after_the_check_counts_as_a_dead_child(scene: Scene) -> None:
+def test_child_id_taken_after_the_flow_was_accepted_fails_the_parent(scene: Scene) -> None:
     root = wide(scene)
     add_in_part(scene, root, ACCEPTED)
     scene.run(jobs.enqueue(scene.queue, root.children[-1].id, b"other"))
@@ -114,7 +114,7 @@ def test_an_id_taken_after_the_check_counts_as_a_dead_child(scene: Scene) -> Non
     assert (state(scene, root), scene.row(root.children[-1].id)[b"payload"]) == (State.DEAD, b"other")
 
 
-def test_a_held_child_can_be_cancelled_or_removed(scene: Scene) -> None:
+def test_child_of_a_partly_added_flow_can_be_cancelled_or_removed(scene: Scene) -> None:
     root = wide(scene)
     add_in_part(scene, root, BUILT)
     assert state(scene, root.children[0]) is State.PENDING
@@ -132,14 +132,14 @@ def test_obliterate_deletes_an_unfinished_flow(scene: Scene, calls: int) -> None
     assert scene.dump() == {}
 
 
-def test_large_payloads_travel_apart_and_arrive_unchanged(scene: Scene) -> None:
+def test_large_payloads_are_sent_in_separate_calls_and_arrive_unchanged(scene: Scene) -> None:
     payload = bytes(range(256)) * 800
     root = node(scene, *(Node(scene.queue, scene.mint(), payload) for _ in range(3)))
     assert max(call.args.count(payload) for call in one_by_one(scene, flows.add(root))) == 1
     assert [job.payload for job in claimed(scene).values()] == [payload] * 3
 
 
-def test_each_node_is_announced_once(scene: Scene) -> None:
+def test_one_event_is_published_per_flow_node(scene: Scene) -> None:
     plan: Any = observed(flows.add(wide(scene)), events=True)
     trip = next(plan)
     while not isinstance(trip, list):
@@ -158,7 +158,7 @@ def test_results_are_read_in_pages(scene: Scene) -> None:
     assert len(list(one_by_one(scene, read_child_results(scene.queue, root.id)))) > 2
 
 
-def test_adding_again_finds_notices_anywhere_in_a_long_outbox(scene: Scene) -> None:
+def test_re_adding_a_flow_finds_parent_notices_anywhere_in_a_long_outbox(scene: Scene) -> None:
     other = beside(scene, "2")
     root = node(scene, *wide(other, 600).children)
     add(scene, root)
@@ -168,7 +168,7 @@ def test_adding_again_finds_notices_anywhere_in_a_long_outbox(scene: Scene) -> N
 
 @pytest.mark.leaves_unsound("the one option that a row keeps is its lane, which no verb gives to a node")
 @pytest.mark.parametrize("in_steps", [False, True])
-def test_the_options_of_a_node_reach_its_row(scene: Scene, in_steps: bool) -> None:
+def test_known_node_options_are_stored_in_the_job_row(scene: Scene, in_steps: bool) -> None:
     root, first, second = scene.minter.mint_many(3)
     nodes = [
         NodeArgs(root, b"p", "", "", 2, (("group", "A"),)),
@@ -184,7 +184,7 @@ def test_the_options_of_a_node_reach_its_row(scene: Scene, in_steps: bool) -> No
     assert b"unknown" not in scene.row(second)
 
 
-def test_a_stored_part_begins_with_the_five_values_of_each_node_that_older_workers_read(scene: Scene) -> None:
+def test_stored_flow_part_stays_readable_by_older_workers(scene: Scene) -> None:
     root, child = scene.minter.mint_many(2)
     parts = [[NodeArgs(root, b"p", "", "", 1, (("unknown", 1),))], [NodeArgs(child, b"p", root, "fp", 0)]]
     list(islice(one_by_one(scene, add_in_steps(scene.queue, parts)), ACCEPTED + 1))

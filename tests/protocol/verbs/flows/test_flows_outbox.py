@@ -19,7 +19,7 @@ JOB_ID = "JOB0NgWEfAEJfs"
 
 
 @pytest.mark.parametrize("result", [b"", b"r", b"\0", b"a\0b\0c\0d\0e\0f\0g", b"\xff\0", b"\0fail\0"])
-def test_a_result_goes_through_the_outbox_whatever_bytes_it_holds(scene: Scene, other: Scene, result: bytes) -> None:
+def test_child_result_with_any_bytes_is_delivered_through_the_outbox(scene: Scene, other: Scene, result: bytes) -> None:
     child = node(other)
     root = node(scene, child)
     assert add(scene, root) == [Admission.ADMITTED] * 2
@@ -36,7 +36,9 @@ def test_a_result_goes_through_the_outbox_whatever_bytes_it_holds(scene: Scene, 
 
 @pytest.mark.parametrize("dies", OnDeath)
 @pytest.mark.parametrize("error", ["", "e", "a\0b\0c\0d\0e\0f\0g", "ü\0"])
-def test_a_death_goes_through_the_outbox_with_its_policy(scene: Scene, other: Scene, dies: OnDeath, error: str) -> None:
+def test_child_death_is_delivered_through_the_outbox_with_its_policy(
+    scene: Scene, other: Scene, dies: OnDeath, error: str
+) -> None:
     child = node(other, dies=dies)
     root = begun(scene, child, at=other)
     die(other, child, error)
@@ -60,7 +62,7 @@ def test_a_death_goes_through_the_outbox_with_its_policy(scene: Scene, other: Sc
         assert scene.row(root.id)[b"last_error"] == f"child {child.id} failed: {error}".encode()
 
 
-def test_a_release_and_a_death_go_up_over_three_queues(scene: Scene, other: Scene, third: Scene) -> None:
+def test_completion_and_death_propagate_across_three_queues(scene: Scene, other: Scene, third: Scene) -> None:
     for dies in (False, True):
         leaf = node(third)
         middle = node(other, leaf)
@@ -83,7 +85,7 @@ def test_a_release_and_a_death_go_up_over_three_queues(scene: Scene, other: Scen
             finish(scene, root)
 
 
-def test_a_parent_in_the_same_queue_may_be_signalled_through_the_outbox(scene: Scene) -> None:
+def test_parent_in_the_same_queue_can_be_notified_through_the_outbox(scene: Scene) -> None:
     child = node(scene)
     root = node(scene, child)
     add(scene, root)
@@ -96,7 +98,7 @@ def test_a_parent_in_the_same_queue_may_be_signalled_through_the_outbox(scene: S
 
 
 @pytest.mark.parametrize("how", ["stalled", "removed", "cancelled", "drained"])
-def test_every_death_leaves_a_signal(scene: Scene, other: Scene, how: str) -> None:
+def test_every_cause_of_child_death_writes_an_outbox_notice(scene: Scene, other: Scene, how: str) -> None:
     child = node(other)
     root = begun(scene, child, at=other)
     DEATHS[how](other, child)
@@ -106,7 +108,7 @@ def test_every_death_leaves_a_signal(scene: Scene, other: Scene, how: str) -> No
     assert how.encode() in error
 
 
-def test_a_result_that_is_cut_short_by_nobody(scene: Scene, other: Scene) -> None:
+def test_large_child_result_is_delivered_untruncated(scene: Scene, other: Scene) -> None:
     child = node(other)
     root = begun(scene, child, at=other)
     result = bytes(range(256)) * 4_000
@@ -119,7 +121,7 @@ def test_a_result_that_is_cut_short_by_nobody(scene: Scene, other: Scene) -> Non
 
 
 @pytest.mark.parametrize("dies", [None, *OnDeath])
-def test_a_signal_that_comes_again_has_no_effect(scene: Scene, other: Scene, dies: OnDeath | None) -> None:
+def test_redelivered_parent_notice_has_no_effect(scene: Scene, other: Scene, dies: OnDeath | None) -> None:
     child = node(other, dies=dies or OnDeath.FAIL_PARENT)
     begun(scene, child, node(other), at=other)
     die(other, child) if dies else finish(other, child)
@@ -133,9 +135,7 @@ def test_a_signal_that_comes_again_has_no_effect(scene: Scene, other: Scene, die
 
 
 @pytest.mark.parametrize("dies", [None, *OnDeath])
-def test_a_signal_to_a_parent_that_is_finished_or_gone_is_dropped(
-    scene: Scene, other: Scene, dies: OnDeath | None
-) -> None:
+def test_notice_to_a_finished_or_removed_parent_is_dropped(scene: Scene, other: Scene, dies: OnDeath | None) -> None:
     child = node(other, dies=dies or OnDeath.FAIL_PARENT)
     root = begun(scene, child, at=other)
     die(other, child) if dies else finish(other, child)
@@ -152,7 +152,7 @@ def test_a_signal_to_a_parent_that_is_finished_or_gone_is_dropped(
     assert scene.dump() == before
 
 
-def test_a_child_that_died_and_then_succeeds_counts_across_queues(scene: Scene, other: Scene) -> None:
+def test_retried_child_in_another_queue_releases_its_retried_parent(scene: Scene, other: Scene) -> None:
     child, rest = node(other), node(other)
     root = begun(scene, child, rest, at=other)
     die(other, child)
@@ -221,12 +221,12 @@ def test_the_newest_thousand_malformed_entries_are_kept(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("entry", [None, "x", 5, ["x"]])
-def test_an_entry_that_is_no_bytes(entry: Any) -> None:
+def test_deliver_rejects_a_non_bytes_entry(entry: Any) -> None:
     with pytest.raises(InvalidInputError):
         flows.deliver(entry)
 
 
-def test_a_read_of_nothing_is_refused() -> None:
+def test_reading_the_outbox_with_limit_0_is_rejected() -> None:
     for build in (flows.outbox, flows.rejected):
         with pytest.raises(InvalidInputError):
             build("q", limit=0)

@@ -34,7 +34,7 @@ def pump(scene: Scene, other: Scene) -> None:
         other.run(flows.settle(other.queue, entry))
 
 
-def test_a_child_that_lives_again_takes_its_death_out_of_the_outbox(scene: Scene, other: Scene) -> None:
+def test_retrying_a_child_removes_its_death_notice_from_the_outbox(scene: Scene, other: Scene) -> None:
     root, child, entry = revived(scene, other)
     assert outbox(other) == []
     claimed(other)
@@ -45,7 +45,7 @@ def test_a_child_that_lives_again_takes_its_death_out_of_the_outbox(scene: Scene
 
 
 @pytest.mark.parametrize("dies", OnDeath)
-def test_a_death_that_was_not_delivered_is_void_when_the_child_lives_again(
+def test_undelivered_death_notice_is_discarded_when_the_child_is_retried(
     scene: Scene, other: Scene, dies: OnDeath
 ) -> None:
     child, twin = node(other, dies=dies), node(other)
@@ -64,7 +64,7 @@ def test_a_death_that_was_not_delivered_is_void_when_the_child_lives_again(
 
 
 @pytest.mark.leaves_unsound("the outbox holds what no client of the protocol writes")
-def test_a_child_lives_again_whatever_lies_at_the_outbox(scene: Scene, other: Scene) -> None:
+def test_child_can_be_retried_when_the_outbox_key_has_the_wrong_type(scene: Scene, other: Scene) -> None:
     child = node(other)
     begun(scene, child, at=other)
     die(other, child)
@@ -74,7 +74,7 @@ def test_a_child_lives_again_whatever_lies_at_the_outbox(scene: Scene, other: Sc
 
 
 @pytest.mark.parametrize("lies", ["there", "settled"])
-def test_a_death_that_comes_again_after_reprocessing_changes_nothing(scene: Scene, other: Scene, lies: str) -> None:
+def test_death_notice_redelivered_after_a_retry_changes_nothing(scene: Scene, other: Scene, lies: str) -> None:
     root, child, entry = revived(scene, other)
     if lies == "there":
         other.execute("RPUSH", other.keys.outbox, entry)  # reprocessed by a client that leaves it there
@@ -90,7 +90,7 @@ def test_a_death_that_comes_again_after_reprocessing_changes_nothing(scene: Scen
     assert state(scene, root) is State.PENDING
 
 
-def test_a_child_that_dies_again_of_the_same_kills_the_parent_again(scene: Scene, other: Scene) -> None:
+def test_retried_child_dying_with_the_same_error_fails_the_parent_again(scene: Scene, other: Scene) -> None:
     root, child, entry = revived(scene, other)
     claimed(other)
     die(other, child, token=2)
@@ -99,7 +99,7 @@ def test_a_child_that_dies_again_of_the_same_kills_the_parent_again(scene: Scene
     assert (state(scene, root), outbox(other)) == (State.DEAD, [])
 
 
-def test_a_child_that_dies_again_without_being_claimed_kills_the_parent_again(scene: Scene, other: Scene) -> None:
+def test_retried_child_cancelled_before_a_claim_fails_the_parent_again(scene: Scene, other: Scene) -> None:
     root, child, _ = revived(scene, other)
     for _ in range(2):
         other.run(admin.cancel_job(other.queue, child.id, reason="no"))
@@ -110,7 +110,7 @@ def test_a_child_that_dies_again_without_being_claimed_kills_the_parent_again(sc
     assert state(scene, root) is State.AWAITING_CHILDREN
 
 
-def test_a_frozen_pump_settles_nothing_of_a_later_death(scene: Scene, other: Scene) -> None:
+def test_withdrawing_a_stale_death_notice_does_not_drop_a_later_one(scene: Scene, other: Scene) -> None:
     root, child, entry = revived(scene, other)
     assert scene.run(flows.offer(entry)) == Doubted(child.id)
     assert other.run(flows.withdraw(other.queue, entry, child.id)) is True
@@ -121,7 +121,7 @@ def test_a_frozen_pump_settles_nothing_of_a_later_death(scene: Scene, other: Sce
     assert state(scene, root) is State.DEAD
 
 
-def test_a_dead_child_that_is_removed_ends_a_parent_that_is_held_again(scene: Scene, other: Scene) -> None:
+def test_removing_a_dead_child_fails_its_retried_parent(scene: Scene, other: Scene) -> None:
     child = node(other)
     root = begun(scene, child, at=other)
     die(other, child)
@@ -134,7 +134,7 @@ def test_a_dead_child_that_is_removed_ends_a_parent_that_is_held_again(scene: Sc
 
 
 @pytest.mark.parametrize("end", ["done", *OnDeath])
-def test_what_a_parent_has_not_on_record_is_delivered_by_an_offer(
+def test_offer_delivers_a_notice_that_the_parent_has_not_recorded(
     scene: Scene, other: Scene, end: str | OnDeath
 ) -> None:
     child = node(other, dies=end if isinstance(end, OnDeath) else OnDeath.FAIL_PARENT)
@@ -146,7 +146,7 @@ def test_what_a_parent_has_not_on_record_is_delivered_by_an_offer(
         assert state(scene, root) is (State.DEAD if end is OnDeath.FAIL_PARENT else State.PENDING)
 
 
-def test_an_offer_gives_the_death_that_goes_on_from_there(scene: Scene, other: Scene, third: Scene) -> None:
+def test_offer_returns_the_death_notice_relayed_to_the_next_parent(scene: Scene, other: Scene, third: Scene) -> None:
     leaf = node(third)
     middle = node(other, leaf)
     begun(scene, middle, at=third)
@@ -157,7 +157,7 @@ def test_an_offer_gives_the_death_that_goes_on_from_there(scene: Scene, other: S
     assert (relayed.queue, [relayed.entry]) == (other.queue, outbox(other))
 
 
-def test_a_job_without_a_parent_has_nothing_in_the_outbox_to_take_out(scene: Scene) -> None:
+def test_retrying_a_job_without_a_parent_leaves_the_outbox_unchanged(scene: Scene) -> None:
     job_id = scene.mint()
     scene.run(jobs.enqueue(scene.queue, job_id, b"p"))
     scene.run(admin.cancel_job(scene.queue, job_id))

@@ -80,7 +80,7 @@ def refused(scene: Scene, work: Any, job_id: str, why: str = "not of this flow")
 
 @pytest.mark.parametrize("make", OTHERS)
 @pytest.mark.parametrize("deep", [False, True])
-def test_another_job_is_no_child(scene: Scene, make: Callable[[Scene], str], deep: bool) -> None:
+def test_child_id_used_by_another_job_is_rejected(scene: Scene, make: Callable[[Scene], str], deep: bool) -> None:
     child = Node(scene.queue, make(scene), b"mine")
     below = node(scene, child, node(scene)) if deep else child
     refused(scene, flows.add(node(scene, node(scene), below)), child.id)
@@ -88,7 +88,7 @@ def test_another_job_is_no_child(scene: Scene, make: Callable[[Scene], str], dee
 
 @pytest.mark.parametrize("make", OTHERS)
 @pytest.mark.parametrize("deep", [False, True])
-def test_another_job_is_no_child_in_another_queue(
+def test_child_id_used_by_a_job_in_another_queue_is_rejected(
     scene: Scene, other: Scene, third: Scene, make: Callable[[Scene], str], deep: bool
 ) -> None:
     child = Node(other.queue, make(other), b"mine")
@@ -97,20 +97,22 @@ def test_another_job_is_no_child_in_another_queue(
 
 
 @pytest.mark.parametrize("make", OTHERS)
-def test_another_job_is_no_parent_within_a_flow(scene: Scene, other: Scene, make: Callable[[Scene], str]) -> None:
+def test_intermediate_parent_id_used_by_another_job_is_rejected(
+    scene: Scene, other: Scene, make: Callable[[Scene], str]
+) -> None:
     for queue_scene in (scene, other):
         middle = Node(queue_scene.queue, make(queue_scene), b"mine", (node(queue_scene),))
         refused(scene, flows.add(node(scene, middle)), middle.id)
 
 
 @pytest.mark.parametrize("make", OTHERS[:-1])
-def test_a_job_that_waits_for_nothing_is_no_root(scene: Scene, other: Scene, make: Callable[[Scene], str]) -> None:
+def test_root_id_used_by_a_non_parent_job_is_rejected(scene: Scene, other: Scene, make: Callable[[Scene], str]) -> None:
     for queue_scene in (scene, other):
         root = Node(scene.queue, make(scene), b"mine", (node(queue_scene),))
         refused(scene, flows.add(root), root.id, "not a parent")
 
 
-def test_a_leaf_is_no_parent_when_it_is_added_again_with_children(scene: Scene) -> None:
+def test_re_adding_a_leaf_with_children_is_rejected(scene: Scene) -> None:
     leaf, root = node(scene), scene.mint()
     add(scene, Node(scene.queue, root, "p", (leaf,)))
     grown = Node(scene.queue, leaf.id, "p", (node(scene),))
@@ -121,7 +123,7 @@ def test_a_leaf_is_no_parent_when_it_is_added_again_with_children(scene: Scene) 
 @pytest.mark.parametrize("deep", [False, True])
 @pytest.mark.parametrize("done", [False, True])
 @pytest.mark.parametrize("n", [1, 3])
-def test_a_parent_with_another_number_of_children_is_not_that_parent(
+def test_re_adding_a_parent_with_a_different_child_count_is_rejected(
     scene: Scene, other: Scene, far: bool, deep: bool, done: bool, n: int
 ) -> None:
     queue_scene = other if far else scene
@@ -138,7 +140,7 @@ def test_a_parent_with_another_number_of_children_is_not_that_parent(
     refused(scene, flows.add(again), parent.id, "has other children")
 
 
-def test_children_under_fresh_ids_are_not_those_that_a_parent_waits_for(scene: Scene) -> None:
+def test_re_adding_a_parent_with_new_child_ids_is_rejected(scene: Scene) -> None:
     first = node(scene, node(scene), node(scene))
     add(scene, first)
     refused(
@@ -150,7 +152,7 @@ def test_children_under_fresh_ids_are_not_those_that_a_parent_waits_for(scene: S
     assert sorted(claimed(scene)) == sorted(child.id for child in first.children)
 
 
-def test_a_child_that_another_client_has_lost_comes_back_when_its_flow_is_added_again(scene: Scene) -> None:
+def test_re_adding_a_flow_restores_a_lost_child(scene: Scene) -> None:
     lost, kept = node(scene), node(scene)
     root = node(scene, lost, kept)
     add(scene, root)
@@ -162,7 +164,7 @@ def test_a_child_that_another_client_has_lost_comes_back_when_its_flow_is_added_
     assert state(scene, root) is State.PENDING
 
 
-def test_none_of_many_flows_is_added(scene: Scene, other: Scene, third: Scene) -> None:
+def test_one_taken_id_rejects_all_flows_in_add_bulk(scene: Scene, other: Scene, third: Scene) -> None:
     taken = pending(third)
     for wrong in (node(third, Node(third.queue, taken, "p")), node(scene, Node(third.queue, taken, "p"))):
         refused(scene, flows.add_bulk([node(scene, node(scene)), node(other, node(scene)), wrong]), taken)
@@ -170,14 +172,14 @@ def test_none_of_many_flows_is_added(scene: Scene, other: Scene, third: Scene) -
     refused(scene, flows.add_bulk([node(scene, node(scene)), root]), taken, "not a parent")
 
 
-def test_a_key_of_another_type_is_no_child(scene: Scene) -> None:
+def test_child_id_whose_key_has_the_wrong_type_is_rejected(scene: Scene) -> None:
     child = node(scene)
     scene.execute("SET", scene.keys.job(child.id), "x")
     refused(scene, flows.add(node(scene, child)), child.id)
     scene.execute("DEL", scene.keys.job(child.id))
 
 
-def test_a_flow_may_be_added_once_the_other_job_is_gone(scene: Scene, other: Scene) -> None:
+def test_flow_is_accepted_after_the_conflicting_job_is_removed(scene: Scene, other: Scene) -> None:
     for queue_scene in (scene, other):
         child = Node(queue_scene.queue, pending(queue_scene), "p")
         root = node(scene, child)
@@ -190,9 +192,7 @@ def test_a_flow_may_be_added_once_the_other_job_is_gone(scene: Scene, other: Sce
 
 
 @pytest.mark.parametrize("again", [False, True])
-def test_a_job_that_comes_between_two_calls_leaves_the_parent_held_and_the_error_says_so(
-    scene: Scene, other: Scene, again: bool
-) -> None:
+def test_child_id_taken_mid_add_raises_and_leaves_the_parent_waiting(scene: Scene, other: Scene, again: bool) -> None:
     child, sibling = node(other), node(other)
     root = node(scene, child, sibling)
     plan = flows.add(root)
@@ -220,7 +220,7 @@ def test_a_job_that_comes_between_two_calls_leaves_the_parent_held_and_the_error
         assert [key for key in scene.dump() if root.id.encode() in key] == []
 
 
-def test_a_job_that_ends_before_the_flow_goes_on_counts_at_once(scene: Scene, other: Scene) -> None:
+def test_job_that_took_a_child_id_and_completed_counts_when_the_add_resumes(scene: Scene, other: Scene) -> None:
     for queue_scene in (scene, other):
         child = node(queue_scene)
         root = node(scene, child, node(other))
@@ -238,7 +238,7 @@ def test_a_job_that_ends_before_the_flow_goes_on_counts_at_once(scene: Scene, ot
         finish(scene, root)
 
 
-def test_a_parent_that_is_added_again_in_part_counts_its_dead_children_later(scene: Scene, other: Scene) -> None:
+def test_partly_re_added_parent_counts_dead_children_when_the_add_finishes(scene: Scene, other: Scene) -> None:
     for queue_scene in (scene, other):
         child = node(queue_scene)
         root = node(scene, child, node(other))
@@ -263,7 +263,7 @@ def ids_taken(*queue_scenes: tuple[Scene, Node]) -> None:
         assert queue_scene.run(jobs.enqueue(queue_scene.queue, each.id, b"alone")) is Admission.ADMITTED
 
 
-def test_a_child_that_is_recorded_may_have_given_its_id_away(scene: Scene, other: Scene) -> None:
+def test_re_adding_a_flow_ignores_reuse_of_a_completed_child_id(scene: Scene, other: Scene) -> None:
     near, far, rest = node(scene), node(other), node(other)
     root = node(scene, near, far, rest)
     add(scene, root)
@@ -279,7 +279,7 @@ def test_a_child_that_is_recorded_may_have_given_its_id_away(scene: Scene, other
 
 
 @pytest.mark.parametrize("guards", ["root and middle", "root alone"])
-def test_so_may_all_of_a_flow_that_is_finished(scene: Scene, other: Scene, guards: str) -> None:
+def test_re_adding_a_finished_flow_ignores_reuse_of_its_child_ids(scene: Scene, other: Scene, guards: str) -> None:
     near, leaf = node(scene), node(other)
     middle = node(other, leaf)
     root = node(scene, near, middle)

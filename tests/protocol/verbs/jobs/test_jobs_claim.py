@@ -39,13 +39,13 @@ def test_a_claim_takes_the_lowest_id(scene: Scene) -> None:
     assert before + 5_000 <= (scene.score("active", ids[0]) or 0) <= after + 5_000
 
 
-def test_a_batch_shares_one_deadline_and_one_clock(scene: Scene) -> None:
+def test_jobs_claimed_together_get_the_same_lease_deadline(scene: Scene) -> None:
     ids = fill(scene, 3)
     claims = scene.run(jobs.claim_many(scene.queue, 3, lease_ms=7_000))
     assert {scene.score("active", i) for i in ids} == {claims.now_ms + 7_000}
 
 
-def test_a_ghost_is_dropped_and_the_next_is_claimed(scene: Scene) -> None:
+def test_claim_drops_ids_without_a_row_and_takes_the_next_job(scene: Scene) -> None:
     ghosts = [scene.ghost("pending") for _ in range(3)]
     (job_id,) = fill(scene, 1)
     assert claimed_ids(scene, 1) == [job_id]
@@ -63,7 +63,7 @@ def test_a_row_without_a_payload_becomes_dead_with_the_reason(scene: Scene) -> N
 
 @pytest.mark.leaves_unsound("another client's rows hold what no claim of ours writes")
 @pytest.mark.parametrize("attempts", ["x", "-1", "1.5", "inf", "nan", "1e400", "9007199254740991"])
-def test_a_row_whose_token_is_no_count_is_made_dead_and_its_neighbours_are_served(scene: Scene, attempts: str) -> None:
+def test_job_with_invalid_attempts_becomes_dead_and_others_are_claimed(scene: Scene, attempts: str) -> None:
     broken, sound = fill(scene, 2)
     scene.execute("HSET", scene.keys.job(broken), "attempts", attempts)
     assert claimed_ids(scene, 2) == [sound]
@@ -73,7 +73,7 @@ def test_a_row_whose_token_is_no_count_is_made_dead_and_its_neighbours_are_serve
 
 @pytest.mark.leaves_unsound("another client's rows hold what no claim of ours writes")
 @pytest.mark.parametrize("value", ["x", "", "-1", "1.5", "inf", "1" * 40])
-def test_counters_that_are_none_read_as_zero_and_cost_nobody_the_claim(scene: Scene, value: str) -> None:
+def test_invalid_failures_and_stalled_counters_are_read_as_zero(scene: Scene, value: str) -> None:
     odd, sound = fill(scene, 2)
     scene.execute("HSET", scene.keys.job(odd), "failures", value, "stalled", value)
     claims = scene.run(jobs.claim_many(scene.queue, 2))
@@ -84,7 +84,7 @@ def test_counters_that_are_none_read_as_zero_and_cost_nobody_the_claim(scene: Sc
 @pytest.mark.parametrize(
     "name", ["JOB1", "JOBAzL8n0Y58m8", "JOBzzzzzzzzzzz", "JOB0NgWEfAEJ-s", "ORD0NgWEfAEJfs", "JOB" + "0" * 40]
 )
-def test_an_id_that_no_host_could_settle_is_made_dead_and_its_neighbours_are_served(scene: Scene, name: str) -> None:
+def test_job_with_a_malformed_id_becomes_dead_and_others_are_claimed(scene: Scene, name: str) -> None:
     (sound,) = fill(scene, 1)
     scene.execute("HSET", scene.keys.job(name), "state", "pending", "attempts", "0", "payload", "p")
     scene.execute("ZADD", scene.keys.pending, "0", name)
@@ -93,13 +93,13 @@ def test_an_id_that_no_host_could_settle_is_made_dead_and_its_neighbours_are_ser
     assert scene.execute("ZSCORE", scene.keys.dead, name) is not None
 
 
-def test_the_largest_id_is_a_job_like_any_other(scene: Scene) -> None:
+def test_job_with_the_largest_possible_id_can_be_claimed(scene: Scene) -> None:
     scene.run(jobs.enqueue(scene.queue, "JOBAzL8n0Y58m7", b"p"))
     assert claimed_ids(scene, 1) == ["JOBAzL8n0Y58m7"]
 
 
 @pytest.mark.parametrize("lanes", [0, 1, 3])
-def test_a_claim_of_n_equals_n_claims(runner: Runner, queue: str, lanes: int) -> None:
+def test_batch_claim_is_equivalent_to_repeated_single_claims(runner: Runner, queue: str, lanes: int) -> None:
     outcomes = []
     minted = Scene(runner, queue).minter.mint_many(40)
     for way in ("batch", "singles"):
@@ -127,7 +127,7 @@ def test_a_claim_of_n_equals_n_claims(runner: Runner, queue: str, lanes: int) ->
     assert outcomes[0] == outcomes[1]
 
 
-def test_what_is_claimable_has_its_tokens_up_to_64(scene: Scene) -> None:
+def test_enqueue_pushes_one_wake_per_job_up_to_64(scene: Scene) -> None:
     for n in range(1, 4):
         scene.run(jobs.enqueue(scene.queue, scene.mint(), b"p"))
         assert scene.tokens() == n
@@ -140,7 +140,7 @@ def test_what_is_claimable_has_its_tokens_up_to_64(scene: Scene) -> None:
     assert set(scene.execute("LRANGE", scene.keys.wake, 0, -1)) == {b"1"}
 
 
-def test_a_duplicate_pushes_no_token(scene: Scene) -> None:
+def test_duplicate_enqueue_pushes_no_wake(scene: Scene) -> None:
     (job_id,) = fill(scene, 1)
     scene.drop_tokens()
     scene.run(jobs.enqueue(scene.queue, job_id, b"p"))
@@ -148,7 +148,7 @@ def test_a_duplicate_pushes_no_token(scene: Scene) -> None:
     assert scene.tokens() == 0
 
 
-def test_only_what_becomes_the_earliest_of_the_schedule_pushes_a_token(scene: Scene) -> None:
+def test_scheduling_pushes_a_wake_only_for_a_new_earliest_job(scene: Scene) -> None:
     first, second, third, held = scene.minter.mint_many(4)
 
     def pushed(act: Callable[[], object]) -> int:
@@ -176,7 +176,7 @@ def test_only_what_becomes_the_earliest_of_the_schedule_pushes_a_token(scene: Sc
     assert pushed(lambda: scene.run(retry)) == 1
 
 
-def test_every_way_back_to_claimable_pushes_a_token(scene: Scene) -> None:
+def test_release_reap_sweep_and_promote_each_push_a_wake(scene: Scene) -> None:
     (job_id,) = fill(scene, 1)
     scene.run(jobs.claim(scene.queue))
     scene.drop_tokens()
@@ -196,7 +196,7 @@ def test_every_way_back_to_claimable_pushes_a_token(scene: Scene) -> None:
     assert scene.tokens() == 1
 
 
-def test_a_claim_that_finds_nothing_deletes_the_tokens_and_one_that_finds_some_does_not(
+def test_claim_deletes_wakes_only_when_it_returns_no_jobs(
     scene: Scene,
 ) -> None:
     fill(scene, 1)
@@ -208,13 +208,13 @@ def test_a_claim_that_finds_nothing_deletes_the_tokens_and_one_that_finds_some_d
     assert scene.tokens() == 0
 
 
-def test_a_claim_that_got_all_it_asked_for_gives_no_reason(scene: Scene) -> None:
+def test_full_claim_reports_no_idle_reason(scene: Scene) -> None:
     fill(scene, 3)
     assert scene.run(jobs.claim_many(scene.queue, 2)).idle is None
 
 
 @pytest.mark.parametrize("value", ["1", "0", "", "no"])
-def test_a_paused_queue_gives_nothing_and_says_so(scene: Scene, value: str) -> None:
+def test_claim_on_a_paused_queue_returns_no_jobs_and_idle_paused(scene: Scene, value: str) -> None:
     (job_id,) = fill(scene, 1)
     scene.execute("HSET", scene.keys.meta, "paused", value)
     claims = scene.run(jobs.claim_many(scene.queue, 5))
@@ -225,7 +225,7 @@ def test_a_paused_queue_gives_nothing_and_says_so(scene: Scene, value: str) -> N
     assert claimed_ids(scene, 5) == [job_id]
 
 
-def test_the_ceiling_holds_within_a_batch_and_over_calls(scene: Scene) -> None:
+def test_concurrency_limit_holds_within_a_batch_and_across_calls(scene: Scene) -> None:
     ids = fill(scene, 6)
     scene.execute("HSET", scene.keys.meta, "concurrency", 4)
     first = scene.run(jobs.claim_many(scene.queue, 3))
@@ -243,7 +243,7 @@ def test_the_ceiling_holds_within_a_batch_and_over_calls(scene: Scene) -> None:
         assert claimed_ids(scene, 1) == [ids[0]]
 
 
-def test_each_way_out_of_active_below_a_ceiling_pushes_the_token_it_makes_room_for(scene: Scene) -> None:
+def test_job_leaving_active_at_the_concurrency_limit_pushes_a_wake(scene: Scene) -> None:
     ids = fill(scene, 9)
     q = scene.queue
     scene.execute("HSET", scene.keys.meta, "concurrency", 1)
@@ -267,7 +267,7 @@ def test_each_way_out_of_active_below_a_ceiling_pushes_the_token_it_makes_room_f
     assert scene.tokens() == 1
 
 
-def test_a_completion_pushes_no_token_for_what_could_be_claimed_all_along(scene: Scene) -> None:
+def test_completion_below_the_concurrency_limit_pushes_no_wake(scene: Scene) -> None:
     ids = fill(scene, 3)
     scene.execute("HSET", scene.keys.meta, "concurrency", 9)
     scene.run(jobs.claim(scene.queue))
@@ -276,7 +276,7 @@ def test_a_completion_pushes_no_token_for_what_could_be_claimed_all_along(scene:
     assert scene.tokens() == 0
 
 
-def test_a_completion_from_the_waiting_makes_no_room_below_a_ceiling_and_wakes_nobody(scene: Scene) -> None:
+def test_completing_a_requeued_job_frees_no_concurrency_and_pushes_no_wake(scene: Scene) -> None:
     ids = fill(scene, 3)
     scene.execute("HSET", scene.keys.meta, "concurrency", 1)
     scene.run(jobs.claim(scene.queue))
@@ -287,7 +287,7 @@ def test_a_completion_from_the_waiting_makes_no_room_below_a_ceiling_and_wakes_n
     assert scene.tokens() == 0
 
 
-def test_a_batch_of_completions_below_a_ceiling_wakes_for_a_lane_as_deep_as_it_is(scene: Scene) -> None:
+def test_complete_many_at_the_concurrency_limit_pushes_a_wake_per_unblocked_lane_job(scene: Scene) -> None:
     q = scene.queue
     held = fill(scene, 3)
     scene.execute("HSET", scene.keys.meta, "concurrency", 3)
@@ -298,7 +298,7 @@ def test_a_batch_of_completions_below_a_ceiling_wakes_for_a_lane_as_deep_as_it_i
     assert scene.tokens() == 3
 
 
-def test_the_next_instant_is_the_earliest_of_the_schedule_and_the_schedules(scene: Scene) -> None:
+def test_next_at_ms_is_the_earliest_scheduled_job_or_schedule_run(scene: Scene) -> None:
     now = scene.now_ms()
     assert scene.run(jobs.claim_many(scene.queue, 1)).next_at_ms is None
     scene.run(jobs.enqueue_at(scene.queue, scene.mint(), b"p", at_ms=now + 9_000))
@@ -311,7 +311,7 @@ def test_the_next_instant_is_the_earliest_of_the_schedule_and_the_schedules(scen
     assert scene.run(jobs.claim_many(scene.queue, 1)).next_at_ms == 0
 
 
-def test_the_next_instant_is_told_beside_jobs_too(scene: Scene) -> None:
+def test_next_at_ms_is_also_returned_when_jobs_are_claimed(scene: Scene) -> None:
     fill(scene, 2)
     scene.run(jobs.enqueue_at(scene.queue, scene.mint(), b"p", at_ms=77))
     assert scene.run(jobs.claim_many(scene.queue, 1)).next_at_ms == 77
@@ -319,7 +319,7 @@ def test_the_next_instant_is_told_beside_jobs_too(scene: Scene) -> None:
 
 @pytest.mark.parametrize("lanes", [1, 2, 5])
 @pytest.mark.parametrize("batch", [1, 4])
-def test_nobody_waits_for_more_than_as_many_claims_as_there_are_lanes(scene: Scene, lanes: int, batch: int) -> None:
+def test_claims_rotate_fairly_between_lanes_and_jobs_without_a_lane(scene: Scene, lanes: int, batch: int) -> None:
     seats: list[str | None] = [None, *LANES[:lanes]]
     fill(scene, 8)
     for group in LANES[:lanes]:
@@ -336,14 +336,14 @@ def test_nobody_waits_for_more_than_as_many_claims_as_there_are_lanes(scene: Sce
         assert max(b - a for a, b in pairwise(at)) <= len(seats)
 
 
-def test_two_lanes_alternate(scene: Scene) -> None:
+def test_claims_alternate_between_two_lanes(scene: Scene) -> None:
     for group in LANES[:2]:
         scene.into_lane(group, *scene.minter.mint_many(2))
     assert [job.group for job in scene.run(jobs.claim_many(scene.queue, 9)).jobs] == [*LANES[:2], *LANES[:2]]
     assert scene.execute("EXISTS", scene.keys.ring) == 0
 
 
-def test_ring_entries_that_cannot_be_served_are_taken_off_and_the_next_is_tried(scene: Scene) -> None:
+def test_claim_removes_empty_paused_and_full_lanes_from_the_ring(scene: Scene) -> None:
     empty, paused, full, ready = LANES[:4]
     job_ids = scene.minter.mint_many(4)
     for group, job_id in zip((paused, full, ready), job_ids, strict=False):
@@ -362,7 +362,7 @@ def test_ring_entries_that_cannot_be_served_are_taken_off_and_the_next_is_tried(
     assert scene.execute("EXISTS", scene.keys.ring) == 0
 
 
-def test_a_grouped_job_that_another_client_left_in_the_flat_set_counts_for_its_lane(scene: Scene) -> None:
+def test_lane_job_misplaced_in_pending_counts_toward_its_lane_limit(scene: Scene) -> None:
     stray, behind = scene.minter.mint_many(2)
     scene.into_lane(LANES[0], stray, behind)
     scene.execute("HSET", scene.keys.glimit, LANES[0], 1)
@@ -375,7 +375,7 @@ def test_a_grouped_job_that_another_client_left_in_the_flat_set_counts_for_its_l
     assert claimed_ids(scene, 2) == [behind]
 
 
-def test_a_death_that_releases_a_parent_leaves_the_token_it_pushed(scene: Scene) -> None:
+def test_empty_claim_keeps_the_wake_for_a_parent_released_by_a_dead_child(scene: Scene) -> None:
     parent, child = scene.minter.mint_many(2)
     scene.execute("HSET", scene.keys.job(parent), "state", "awaiting_children", "attempts", 0, "payload", "p")
     scene.execute("SET", scene.keys.job(parent) + ":dependencies", 1)

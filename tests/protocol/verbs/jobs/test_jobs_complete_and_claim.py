@@ -19,7 +19,7 @@ def work(scene: Scene, held: int, waiting: int) -> tuple[list[str], list[str]]:
     return ids[:held], ids[held:]
 
 
-def test_results_are_kept_and_the_next_jobs_are_active(scene: Scene) -> None:
+def test_call_stores_results_and_claims_the_next_jobs(scene: Scene) -> None:
     (done, refused), waiting = work(scene, 2, 2)
     call = complete_and_claim(scene.queue, [Finished(done, 1, b"r", 60_000), (refused, 9)], 1, lease_ms=5_000)
     answers, claims = scene.run(call)
@@ -33,7 +33,7 @@ def test_results_are_kept_and_the_next_jobs_are_active(scene: Scene) -> None:
     assert scene.places(waiting[1]) == ["pending"]
 
 
-def test_a_lane_at_its_limit_goes_on_with_its_next_job(scene: Scene) -> None:
+def test_completing_a_job_in_a_full_lane_claims_its_next_job(scene: Scene) -> None:
     first, second = in_lane(scene), in_lane(scene)
     scene.run(lanes.limit(scene.queue, A, 1))
     scene.run(jobs.claim(scene.queue))
@@ -43,7 +43,7 @@ def test_a_lane_at_its_limit_goes_on_with_its_next_job(scene: Scene) -> None:
     assert ([job.id for job in claims.jobs], claims.idle) == ([second], Idle.EMPTY)
 
 
-def test_a_rate_is_spent_by_the_claim_alone(scene: Scene) -> None:
+def test_only_the_claim_counts_against_the_rate_limit(scene: Scene) -> None:
     held, _ = work(scene, 2, 3)
     scene.run(admin.set_rate(scene.queue, 1, period_ms=60_000))
     first, second = (scene.run(complete_and_claim(scene.queue, [(job_id, 1)], 2))[1] for job_id in held)
@@ -53,7 +53,7 @@ def test_a_rate_is_spent_by_the_claim_alone(scene: Scene) -> None:
 
 
 @pytest.mark.leaves_unsound("`meta` holds another type")
-def test_completions_stand_where_the_claim_fails(scene: Scene) -> None:
+def test_completions_are_kept_when_the_claim_fails(scene: Scene) -> None:
     held, waiting = work(scene, 1, 1)
     scene.execute("SET", scene.keys.base + "meta", "no hash")
     answers, why = scene.run(complete_and_claim(scene.queue, [(held[0], 1)]))
@@ -63,7 +63,7 @@ def test_completions_stand_where_the_claim_fails(scene: Scene) -> None:
     assert scene.places(waiting[0]) == ["pending"]
 
 
-def test_what_no_server_can_do_is_refused_before_it_is_sent(scene: Scene) -> None:
+def test_invalid_arguments_and_malformed_replies_raise(scene: Scene) -> None:
     with pytest.raises(InvalidInputError, match="at least one job"):
         complete_and_claim(scene.queue, [])
     with pytest.raises(InvalidInputError, match="n"):
@@ -73,7 +73,7 @@ def test_what_no_server_can_do_is_refused_before_it_is_sent(scene: Scene) -> Non
 
 
 @pytest.mark.parametrize(("lanes_with_jobs", "older", "expected"), [(1, 0, 0), (1, 2, 2), (1, 64, 64), (2, 0, 2)])
-def test_wakes_for_opened_lanes_are_withdrawn_if_the_claim_leaves_nothing(
+def test_wakes_for_unblocked_lanes_are_removed_if_the_claim_takes_all_their_jobs(
     scene: Scene, lanes_with_jobs: int, older: int, expected: int
 ) -> None:
     for group in (A, lanes.lane_id("b"))[:lanes_with_jobs]:

@@ -35,7 +35,7 @@ def between(scene: Scene, act: Callable[[], object]) -> tuple[int, int]:
 
 
 @skewed
-def test_a_wrong_host_clock_does_not_move_what_counts_from_now(
+def test_client_clock_skew_does_not_affect_delays_or_leases(
     scene: Scene, skew: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     true_time, true_ns = time.time, time.time_ns
@@ -63,7 +63,7 @@ def test_a_wrong_host_clock_does_not_move_what_counts_from_now(
     assert scene.run(jobs.reap(scene.queue)) == 0
 
 
-def test_at_is_the_callers_instant_and_in_the_servers(scene: Scene) -> None:
+def test_enqueue_at_stores_the_given_timestamp_unchanged(scene: Scene) -> None:
     early, late = scene.minter.mint_many(2)
     scene.run(jobs.enqueue_at(scene.queue, late, b"p", at_ms=LAST))
     scene.run(jobs.enqueue_at(scene.queue, early, b"p", at_ms=0))
@@ -73,7 +73,7 @@ def test_at_is_the_callers_instant_and_in_the_servers(scene: Scene) -> None:
     assert scene.places(early) == ["pending"]
 
 
-def test_a_job_is_never_promoted_before_its_instant(scene: Scene) -> None:
+def test_job_is_never_promoted_before_its_due_time(scene: Scene) -> None:
     job_id = scene.mint()
     at_ms = scene.now_ms() + 40
     scene.run(jobs.enqueue_at(scene.queue, job_id, b"p", at_ms=at_ms))
@@ -86,7 +86,7 @@ def test_a_job_is_never_promoted_before_its_instant(scene: Scene) -> None:
         assert before <= at_ms
 
 
-def test_promotion_takes_the_earliest_and_at_most_a_batch(scene: Scene) -> None:
+def test_promote_moves_at_most_batch_jobs_earliest_first(scene: Scene) -> None:
     ids = scene.minter.mint_many(7)
     for i, job_id in enumerate(reversed(ids)):
         scene.run(jobs.enqueue_at(scene.queue, job_id, b"p", at_ms=i))
@@ -105,7 +105,7 @@ def test_2500_due_jobs_are_promoted_in_one_call(scene: Scene) -> None:
     assert scene.run(jobs.browse(scene.queue, limit=5_000, newest_first=False)) == tuple(ids)
 
 
-def test_a_ghost_on_the_schedule_is_dropped_and_counted(scene: Scene) -> None:
+def test_promote_drops_and_counts_a_scheduled_id_without_a_row(scene: Scene) -> None:
     ghost = scene.ghost("schedule", 1)
     job_id = scene.mint()
     scene.run(jobs.enqueue_at(scene.queue, job_id, b"p", at_ms=2))
@@ -117,7 +117,7 @@ def test_a_ghost_on_the_schedule_is_dropped_and_counted(scene: Scene) -> None:
     assert scene.tokens() == 1
 
 
-def test_rescheduling_moves_only_what_is_on_the_schedule(scene: Scene) -> None:
+def test_reschedule_moves_only_scheduled_jobs(scene: Scene) -> None:
     job_id = scene.mint()
     assert scene.run(jobs.reschedule(scene.queue, job_id, at_ms=9)) is Rescheduling.GONE
     scene.run(jobs.enqueue_at(scene.queue, job_id, b"p", at_ms=HOUR))
@@ -133,7 +133,7 @@ def test_rescheduling_moves_only_what_is_on_the_schedule(scene: Scene) -> None:
         scene.run(jobs.claim(scene.queue))
 
 
-def test_a_ghost_that_is_rescheduled_is_dropped(scene: Scene) -> None:
+def test_reschedule_drops_an_id_without_a_row(scene: Scene) -> None:
     ghost = scene.ghost("schedule", 1)
     assert scene.run(jobs.reschedule(scene.queue, ghost, delay_ms=5)) is Rescheduling.GONE
     assert scene.dump() == {}
@@ -202,7 +202,7 @@ VERBS = [
 
 
 @pytest.mark.parametrize("verb", VERBS)
-def test_what_is_no_canonical_time_is_refused_and_nothing_is_written(scene: Scene, verb: str) -> None:
+def test_non_canonical_integer_argument_is_rejected_without_writing(scene: Scene, verb: str) -> None:
     call, index, text = timed_calls(scene)[verb]
     for wrong in NO_TIMES:
         assert scene.refusal(with_args(call, {index: wrong})).reply == text, repr(wrong)
@@ -211,7 +211,7 @@ def test_what_is_no_canonical_time_is_refused_and_nothing_is_written(scene: Scen
 
 
 @pytest.mark.parametrize("verb", ["schedule", "reschedule", "delay", "retry", "claim", "extend", "extend many"])
-def test_what_runs_past_2_to_53_when_now_is_added_is_refused(scene: Scene, verb: str) -> None:
+def test_duration_that_passes_2_pow_53_when_added_to_now_is_rejected(scene: Scene, verb: str) -> None:
     call, index, text = timed_calls(scene)[verb]
     room = LAST - scene.now_ms()
     assert scene.refusal(with_args(call, {index: LAST})).reply == text
@@ -228,7 +228,7 @@ def test_an_unknown_mode_is_refused(scene: Scene, verb: str, index: int, mode: s
 
 
 @pytest.mark.parametrize(("verb", "mode"), [("schedule", 2), ("reschedule", 1), ("delay", 2)])
-def test_the_checks_come_in_their_order(scene: Scene, verb: str, mode: int) -> None:
+def test_arguments_are_validated_in_order_mode_due_time_id_token(scene: Scene, verb: str, mode: int) -> None:
     call, due, text = timed_calls(scene)[verb]
     wrong: dict[int, str | int] = {mode: "on", due: "x", 0: scene.minter.mint("ORD")}
     if verb == "delay":
@@ -244,14 +244,14 @@ def test_the_checks_come_in_their_order(scene: Scene, verb: str, mode: int) -> N
         assert scene.refusal(with_args(call, {0: scene.mint()})).reply == "EMQSTALE job gone"
 
 
-def test_the_kind_is_refused_before_a_row_is_missed(scene: Scene) -> None:
+def test_reschedule_rejects_a_non_job_id_before_checking_existence(scene: Scene) -> None:
     call = jobs.reschedule(scene.queue, scene.mint(), at_ms=1)
     assert isinstance(scene.refusal(with_args(call, {0: scene.minter.mint("USR")})), KindError)
 
 
 @pytest.mark.parametrize("verb", ["schedule", "reschedule", "delay", "promote", "retry"])
 @pytest.mark.parametrize("change", [-1, 1])
-def test_another_number_of_arguments_is_refused(scene: Scene, verb: str, change: int) -> None:
+def test_wrong_argument_count_is_rejected(scene: Scene, verb: str, change: int) -> None:
     call, _, _ = timed_calls(scene)[verb]
     args = call.args[:change] if change < 0 else (*call.args, "more")
     refusal = scene.refusal(replace(call, args=args))
@@ -260,7 +260,7 @@ def test_another_number_of_arguments_is_refused(scene: Scene, verb: str, change:
     assert scene.refusal(replace(call, keys=keys)).reply.startswith("ERR wrong number of arguments for ")
 
 
-def test_a_schedule_survives_a_restart_of_the_server_and_of_every_client(
+def test_scheduled_jobs_survive_a_server_restart(
     start_server: Callable[..., Server],
 ) -> None:
     server = start_server(aof=True)

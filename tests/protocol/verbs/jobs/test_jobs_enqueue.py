@@ -10,7 +10,7 @@ from echomq.protocol.verbs import jobs, metrics
 from support.call_runner import Scene, with_args
 
 
-def test_a_flat_admission_writes_exactly_three_fields(scene: Scene) -> None:
+def test_enqueue_writes_only_state_attempts_and_payload(scene: Scene) -> None:
     job_id = scene.mint()
     assert scene.run(jobs.enqueue(scene.queue, job_id, b"p")) is Admission.ADMITTED
     assert scene.row(job_id) == {b"state": b"pending", b"attempts": b"0", b"payload": b"p"}
@@ -21,7 +21,7 @@ def test_a_flat_admission_writes_exactly_three_fields(scene: Scene) -> None:
     )
 
 
-def test_a_scheduled_admission_writes_exactly_three_fields(scene: Scene) -> None:
+def test_enqueue_at_writes_only_state_attempts_and_payload(scene: Scene) -> None:
     job_id = scene.mint()
     at_ms = scene.now_ms() + 60_000
     assert scene.run(jobs.enqueue_at(scene.queue, job_id, b"p", at_ms=at_ms)) is Admission.SCHEDULED
@@ -31,7 +31,7 @@ def test_a_scheduled_admission_writes_exactly_three_fields(scene: Scene) -> None
 
 
 @pytest.mark.parametrize("payload", [b"", b"\0", bytes(range(256)), b"x" * 100_000])
-def test_any_bytes_are_a_payload(scene: Scene, payload: bytes) -> None:
+def test_binary_payload_round_trips_unchanged(scene: Scene, payload: bytes) -> None:
     job_id = scene.mint()
     scene.run(jobs.enqueue(scene.queue, job_id, payload))
     claimed = scene.run(jobs.claim(scene.queue))
@@ -39,14 +39,14 @@ def test_any_bytes_are_a_payload(scene: Scene, payload: bytes) -> None:
     assert claimed.payload == payload
 
 
-def test_a_text_payload_is_its_utf8(scene: Scene) -> None:
+def test_text_payload_is_stored_as_utf8(scene: Scene) -> None:
     job_id = scene.mint()
     scene.run(jobs.enqueue(scene.queue, job_id, "grüße"))
     assert scene.row(job_id)[b"payload"] == "grüße".encode()
 
 
 @pytest.mark.parametrize("place", ["pending", "active", "schedule", "dead", "held"])
-def test_a_duplicate_changes_nothing_wherever_the_job_is(scene: Scene, place: str) -> None:
+def test_duplicate_enqueue_changes_nothing_in_any_job_state(scene: Scene, place: str) -> None:
     job_id = scene.mint()
     scene.run(jobs.enqueue(scene.queue, job_id, b"first"))
     if place in ("active", "schedule", "dead"):
@@ -80,7 +80,7 @@ def test_a_finished_job_with_a_kept_result_is_a_duplicate(scene: Scene) -> None:
     scene.execute("DEL", scene.keys.job(job_id) + ":result")
 
 
-def test_an_id_is_admitted_again_once_its_row_is_gone(scene: Scene) -> None:
+def test_id_can_be_reused_after_the_job_completes_without_a_result(scene: Scene) -> None:
     job_id = scene.mint()
     scene.run(jobs.enqueue(scene.queue, job_id, b"p"))
     scene.run(jobs.claim(scene.queue))
@@ -88,7 +88,7 @@ def test_an_id_is_admitted_again_once_its_row_is_gone(scene: Scene) -> None:
     assert scene.run(jobs.enqueue(scene.queue, job_id, b"p")) is Admission.ADMITTED
 
 
-def test_many_admissions_answer_one_by_one_in_order(scene: Scene) -> None:
+def test_enqueue_many_returns_one_result_per_job_in_order(scene: Scene) -> None:
     first, second, third = scene.minter.mint_many(3)
     scene.run(jobs.enqueue(scene.queue, second, b"there"))
     scene.drop_tokens()
@@ -103,14 +103,14 @@ def test_many_admissions_answer_one_by_one_in_order(scene: Scene) -> None:
     assert scene.tokens() == 2
 
 
-def test_many_admissions_refuse_all_for_one_id_of_another_kind(scene: Scene) -> None:
+def test_one_non_job_id_rejects_the_whole_enqueue_many_call(scene: Scene) -> None:
     call = jobs.enqueue_many(scene.queue, [(scene.mint(), b"1"), (scene.mint(), b"2")])
     refusal = scene.refusal(with_args(call, {2: scene.minter.mint("ORD")}))
     assert refusal.reply == "EMQKIND job id must be JOB-namespaced"
 
 
 @pytest.mark.parametrize("verb", ["enqueue", "enqueue_in"])
-def test_the_kind_is_refused_before_existence_is_looked_at(scene: Scene, verb: str) -> None:
+def test_non_job_id_is_rejected_before_the_duplicate_check(scene: Scene, verb: str) -> None:
     order_id = scene.minter.mint("ORD")
     calls = {
         "enqueue": jobs.enqueue(scene.queue, scene.mint(), b"p"),
@@ -123,7 +123,7 @@ def test_the_kind_is_refused_before_existence_is_looked_at(scene: Scene, verb: s
     scene.execute("DEL", scene.keys.job(order_id))
 
 
-def test_ids_come_out_in_mint_order_whatever_order_they_went_in(scene: Scene) -> None:
+def test_jobs_are_claimed_in_id_order_regardless_of_enqueue_order(scene: Scene) -> None:
     ids = scene.minter.mint_many(20)
     for job_id in reversed(ids):
         scene.run(jobs.enqueue(scene.queue, job_id, b"p"))
@@ -133,7 +133,7 @@ def test_ids_come_out_in_mint_order_whatever_order_they_went_in(scene: Scene) ->
     assert [job.id for job in scene.run(jobs.claim_many(scene.queue, 20)).jobs] == ids
 
 
-def test_five_thousand_jobs_go_in_and_out_in_one_call_each(scene: Scene) -> None:
+def test_bulk_verbs_handle_5000_jobs_in_one_call_each(scene: Scene) -> None:
     ids = scene.minter.mint_many(5_000)
     answers = scene.run(jobs.enqueue_many(scene.queue, [(i, i) for i in ids]))
     assert set(answers) == {Admission.ADMITTED}
@@ -148,7 +148,7 @@ def test_five_thousand_jobs_go_in_and_out_in_one_call_each(scene: Scene) -> None
     assert (counts.pending, counts.active, counts.completed) == (0, 0, 5_000)
 
 
-def test_state_names_the_place(scene: Scene) -> None:
+def test_state_reflects_the_set_that_contains_the_job(scene: Scene) -> None:
     job_id = scene.mint()
 
     def state() -> State:
@@ -170,7 +170,7 @@ def test_state_names_the_place(scene: Scene) -> None:
     assert state() is State.DEAD
 
 
-def test_a_row_is_read_whole(scene: Scene) -> None:
+def test_metrics_row_returns_all_fields_of_the_job(scene: Scene) -> None:
     job_id = scene.mint()
     assert scene.run(metrics.row(scene.queue, job_id)) == {}
     scene.run(jobs.enqueue(scene.queue, job_id, b"\xff\0"))

@@ -36,7 +36,7 @@ def settlements(queue: str, job_id: str, token: int) -> dict[str, Call[Any]]:
     }
 
 
-def test_completion_leaves_nothing_but_the_count(scene: Scene) -> None:
+def test_complete_deletes_all_job_keys_and_increments_the_completed_count(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.execute("RPUSH", scene.keys.job(job_id) + ":logs", "line")
     scene.execute("SET", scene.keys.job(job_id) + ":lock", "1", "PX", 60_000)
@@ -46,7 +46,7 @@ def test_completion_leaves_nothing_but_the_count(scene: Scene) -> None:
     assert scene.run(metrics.counts(scene.queue)).completed == 1
 
 
-def test_many_completions_answer_one_by_one(scene: Scene) -> None:
+def test_complete_many_returns_one_result_per_job(scene: Scene) -> None:
     done, stale, dead = (make_active(scene) for _ in range(3))
     scene.run(jobs.retry(scene.queue, dead, 1, delay_ms=0, max_attempts=1, error="e"))
     gone = scene.mint()
@@ -77,7 +77,7 @@ def test_a_stale_token_is_refused_and_writes_nothing(scene: Scene, verb: str) ->
 
 
 @pytest.mark.parametrize("token", ["01", "1 ", " 1", "+1", "1.0", "1e0", ""])
-def test_a_token_is_compared_as_a_text(scene: Scene, token: str) -> None:
+def test_claim_token_is_compared_as_a_string(scene: Scene, token: str) -> None:
     job_id = make_active(scene)
     for verb, call in settlements(scene.queue, job_id, 1).items():
         refusal = scene.refusal(with_args(call, {1: token}))
@@ -85,14 +85,14 @@ def test_a_token_is_compared_as_a_text(scene: Scene, token: str) -> None:
 
 
 @pytest.mark.parametrize("verb", ["retry", "delay", "release"])
-def test_a_job_that_is_gone_is_refused(scene: Scene, verb: str) -> None:
+def test_settling_a_missing_job_raises_stale_token_error(scene: Scene, verb: str) -> None:
     refusal = scene.refusal(settlements(scene.queue, scene.mint(), 1)[verb])
     assert isinstance(refusal, StaleTokenError)
     assert refusal.reply == "EMQSTALE job gone"
 
 
 @pytest.mark.parametrize("verb", ["complete", "retry", "delay", "release", "extend"])
-def test_a_ghost_in_active_is_dropped_by_whoever_settles_it(scene: Scene, verb: str) -> None:
+def test_settling_an_active_id_without_a_row_drops_it(scene: Scene, verb: str) -> None:
     ghost = scene.ghost("active", 10**13)
     outcome = scene.outcome(settlements(scene.queue, ghost, 1)[verb])
     assert outcome in (Completion.GONE, Extension.GONE) or str(outcome).startswith(f"{verb} {ghost}")
@@ -119,7 +119,7 @@ def test_a_retry_keeps_the_error_and_the_next_claim_has_the_next_token(scene: Sc
     assert (claimed.attempts, claimed.failures, claimed.stalled) == (2, 1, 0)
 
 
-def test_a_retry_at_the_cap_makes_the_job_dead_with_the_error(scene: Scene) -> None:
+def test_retry_at_max_attempts_makes_the_job_dead_with_the_error(scene: Scene) -> None:
     job_id = make_active(scene)
     before = scene.now_ms()
     verdict = scene.run(jobs.retry(scene.queue, job_id, 1, delay_ms=60_000, max_attempts=1, error="the end"))
@@ -139,7 +139,7 @@ def test_a_retry_at_the_cap_makes_the_job_dead_with_the_error(scene: Scene) -> N
     assert scene.run(metrics.counts(scene.queue)).failed == 1
 
 
-def test_the_poison_drill_dies_at_exactly_its_third_attempt(scene: Scene) -> None:
+def test_always_failing_job_dies_at_exactly_max_attempts(scene: Scene) -> None:
     from echomq.protocol.backoff import Exponential, delay_ms
 
     job_id = make_active(scene)
@@ -161,7 +161,7 @@ def test_the_poison_drill_dies_at_exactly_its_third_attempt(scene: Scene) -> Non
     assert scene.row(job_id)[b"attempts"] == b"3"
 
 
-def test_a_delay_spends_nothing(scene: Scene) -> None:
+def test_delay_does_not_change_attempts_failures_or_stalled(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.execute("HSET", scene.keys.job(job_id), "failures", 2, "stalled", 1)
     row = scene.row(job_id)
@@ -175,13 +175,13 @@ def test_a_delay_spends_nothing(scene: Scene) -> None:
     assert scene.places(job_id) == ["schedule"]
 
 
-def test_a_delay_until_an_instant_is_that_instant(scene: Scene) -> None:
+def test_delay_with_at_ms_schedules_the_job_at_that_time(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.run(jobs.delay(scene.queue, job_id, 1, at_ms=5))
     assert scene.score("schedule", job_id) == 5
 
 
-def test_a_release_hands_back_and_the_token_goes_on_rising(scene: Scene) -> None:
+def test_release_requeues_the_job_and_the_next_claim_gets_a_higher_token(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.execute("HSET", scene.keys.job(job_id), "failures", 2, "stalled", 1)
     row = scene.row(job_id)
@@ -194,7 +194,7 @@ def test_a_release_hands_back_and_the_token_goes_on_rising(scene: Scene) -> None
     assert (claimed.attempts, claimed.failures, claimed.stalled) == (2, 2, 1)
 
 
-def test_an_extension_moves_the_deadline_both_ways(scene: Scene) -> None:
+def test_extend_can_lengthen_or_shorten_the_lease(scene: Scene) -> None:
     job_id = make_active(scene)
     for lease_ms in (90_000, 10):
         before = scene.now_ms()
@@ -206,14 +206,14 @@ def test_an_extension_moves_the_deadline_both_ways(scene: Scene) -> None:
     assert scene.run(jobs.extend(scene.queue, scene.mint(), 1)) is Extension.GONE
 
 
-def test_a_lapsed_lease_that_nobody_has_swept_can_still_be_extended(scene: Scene) -> None:
+def test_expired_lease_can_be_extended_before_it_is_swept(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.lapse(job_id)
     assert scene.run(jobs.extend(scene.queue, job_id, 1)) is Extension.EXTENDED
     assert scene.run(jobs.sweep(scene.queue)).recovered == ()
 
 
-def test_extend_many_gives_back_exactly_those_it_could_not(scene: Scene) -> None:
+def test_extend_many_returns_the_ids_it_could_not_extend(scene: Scene) -> None:
     live, stale, back = (make_active(scene) for _ in range(3))
     scene.run(jobs.release(scene.queue, back, 1))
     gone = scene.mint()
@@ -226,7 +226,7 @@ def test_extend_many_gives_back_exactly_those_it_could_not(scene: Scene) -> None
     assert extended > scene.now_ms() + 500_000
 
 
-def test_refusals_hold_right_after_the_script_cache_was_flushed(scene: Scene) -> None:
+def test_stale_token_is_still_rejected_after_script_flush(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.execute("SCRIPT", "FLUSH")
     refusal = scene.outcome(jobs.complete(scene.queue, job_id, 2))
@@ -235,7 +235,7 @@ def test_refusals_hold_right_after_the_script_cache_was_flushed(scene: Scene) ->
     assert scene.run(jobs.complete(scene.queue, job_id, 1)) is Completion.RETIRED
 
 
-def test_fields_that_ours_does_not_know_are_kept(scene: Scene) -> None:
+def test_unknown_row_fields_are_preserved(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.execute("HSET", scene.keys.job(job_id), "of_another_client", "\0x")
     scene.run(jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=9, error="e"))
@@ -245,7 +245,7 @@ def test_fields_that_ours_does_not_know_are_kept(scene: Scene) -> None:
     assert scene.row(job_id)[b"of_another_client"] == b"\0x"
 
 
-def test_attempts_rise_only_by_claims(scene: Scene) -> None:
+def test_only_claims_increment_attempts(scene: Scene) -> None:
     job_id = make_active(scene)
     seen = [1]
     for token in range(1, 6):

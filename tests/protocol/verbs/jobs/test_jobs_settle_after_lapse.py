@@ -53,7 +53,7 @@ groups = pytest.mark.parametrize("group", ["", LANE], ids=["flat", "lane"])
 
 
 @groups
-def test_pending_a_completion_retires_it(scene: Scene, group: str) -> None:
+def test_previous_holder_can_complete_a_requeued_job(scene: Scene, group: str) -> None:
     job_id = lost(scene, "pending", group)
     assert scene.run(verb_call("complete", scene.queue, job_id)) is Completion.RETIRED
     assert scene.row(job_id) == {}
@@ -62,7 +62,7 @@ def test_pending_a_completion_retires_it(scene: Scene, group: str) -> None:
     assert scene.run(jobs.claim(scene.queue)) is None
 
 
-def test_pending_many_completions_retire_them(scene: Scene) -> None:
+def test_previous_holder_can_complete_many_requeued_jobs(scene: Scene) -> None:
     flat, grouped = scene.minter.mint_many(2)
     scene.run(jobs.enqueue(scene.queue, flat, b"p"))
     scene.into_lane(LANE, grouped)
@@ -75,7 +75,7 @@ def test_pending_many_completions_retire_them(scene: Scene) -> None:
 
 
 @groups
-def test_pending_a_retry_moves_it_as_usual(scene: Scene, group: str) -> None:
+def test_previous_holder_can_schedule_a_retry_of_a_requeued_job(scene: Scene, group: str) -> None:
     job_id = lost(scene, "pending", group)
     assert scene.run(verb_call("retry", scene.queue, job_id)) is RetryReply.SCHEDULED
     assert scene.places(job_id) == ["schedule"]
@@ -84,7 +84,7 @@ def test_pending_a_retry_moves_it_as_usual(scene: Scene, group: str) -> None:
 
 
 @groups
-def test_pending_a_retry_at_the_cap_makes_it_dead(scene: Scene, group: str) -> None:
+def test_retry_of_a_requeued_job_at_max_attempts_makes_it_dead(scene: Scene, group: str) -> None:
     job_id = lost(scene, "pending", group)
     assert scene.run(verb_call("bury", scene.queue, job_id)) is RetryReply.DEAD
     assert scene.places(job_id) == ["dead"]
@@ -93,7 +93,7 @@ def test_pending_a_retry_at_the_cap_makes_it_dead(scene: Scene, group: str) -> N
 
 @groups
 @pytest.mark.parametrize("verb", ["extend", "delay", "release"])
-def test_pending_what_needs_the_lease_is_refused(scene: Scene, verb: str, group: str) -> None:
+def test_extend_delay_and_release_reject_a_requeued_job(scene: Scene, verb: str, group: str) -> None:
     job_id = lost(scene, "pending", group)
     refusal = scene.refusal(verb_call(verb, scene.queue, job_id))
     assert isinstance(refusal, StateError)
@@ -106,7 +106,9 @@ def test_pending_what_needs_the_lease_is_refused(scene: Scene, verb: str, group:
     [("schedule", ""), ("schedule", LANE), ("dead", ""), ("dead", LANE), ("held", "")],
 )
 @pytest.mark.parametrize("verb", ["complete", "retry", "bury", "extend", "delay", "release"])
-def test_anywhere_else_every_move_is_refused(scene: Scene, verb: str, place: str, group: str) -> None:
+def test_settling_a_scheduled_dead_or_waiting_job_raises_state_error(
+    scene: Scene, verb: str, place: str, group: str
+) -> None:
     job_id = lost(scene, place, group)
     refusal = scene.refusal(verb_call(verb, scene.queue, job_id))
     assert isinstance(refusal, StateError)
@@ -114,7 +116,7 @@ def test_anywhere_else_every_move_is_refused(scene: Scene, verb: str, place: str
 
 
 @groups
-def test_extend_many_names_what_is_not_active(scene: Scene, group: str) -> None:
+def test_extend_many_reports_a_requeued_job_as_lost(scene: Scene, group: str) -> None:
     job_id = lost(scene, "pending", group)
     before = scene.dump()
     assert scene.run(jobs.extend_many(scene.queue, [(job_id, 1)])) == (job_id,)
@@ -122,7 +124,7 @@ def test_extend_many_names_what_is_not_active(scene: Scene, group: str) -> None:
 
 
 @groups
-def test_once_it_was_claimed_again_the_first_holder_has_nothing(scene: Scene, group: str) -> None:
+def test_previous_token_is_stale_after_the_job_is_claimed_again(scene: Scene, group: str) -> None:
     job_id = lost(scene, "pending", group)
     claimed = scene.run(jobs.claim(scene.queue))
     assert claimed is not None

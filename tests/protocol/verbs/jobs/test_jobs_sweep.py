@@ -19,7 +19,7 @@ def held(scene: Scene, count: int) -> list[str]:
     return ids
 
 
-def test_reap_returns_what_expired_and_counts_nothing(scene: Scene) -> None:
+def test_reap_requeues_expired_jobs_without_counting_a_stall(scene: Scene) -> None:
     lapsed, live = held(scene, 2)
     row = scene.row(lapsed)
     scene.lapse(lapsed)
@@ -31,7 +31,7 @@ def test_reap_returns_what_expired_and_counts_nothing(scene: Scene) -> None:
     assert scene.run(jobs.reap(scene.queue)) == 0
 
 
-def test_reap_takes_at_most_a_hundred_the_longest_lapsed_first(scene: Scene) -> None:
+def test_reap_requeues_at_most_100_jobs_oldest_expiry_first(scene: Scene) -> None:
     ids = held(scene, 103)
     scene.lapse(*reversed(ids))
     assert scene.run(jobs.reap(scene.queue)) == 100
@@ -39,7 +39,7 @@ def test_reap_takes_at_most_a_hundred_the_longest_lapsed_first(scene: Scene) -> 
     assert scene.run(jobs.reap(scene.queue)) == 3
 
 
-def test_a_lease_ends_by_the_servers_clock(scene: Scene) -> None:
+def test_lease_expires_by_the_server_clock(scene: Scene) -> None:
     job_id = scene.mint()
     scene.run(jobs.enqueue(scene.queue, job_id, b"p"))
     scene.run(jobs.claim(scene.queue, lease_ms=30))
@@ -52,7 +52,7 @@ def test_a_lease_ends_by_the_servers_clock(scene: Scene) -> None:
     assert scene.now_ms() >= deadline
 
 
-def test_the_sweep_counts_a_lapse_and_recovers_below_the_cap(scene: Scene) -> None:
+def test_sweep_counts_stalls_and_requeues_until_max_stalled(scene: Scene) -> None:
     (job_id,) = held(scene, 1)
     for lapses in (1, 2):
         scene.lapse(job_id)
@@ -76,14 +76,14 @@ def test_the_sweep_counts_a_lapse_and_recovers_below_the_cap(scene: Scene) -> No
     assert scene.run(metrics.counts(scene.queue)).failed == 1
 
 
-def test_a_sweep_called_by_hand_makes_the_job_dead_at_the_first_lapse(scene: Scene) -> None:
+def test_sweep_with_default_max_stalled_makes_a_job_dead_at_the_first_stall(scene: Scene) -> None:
     (job_id,) = held(scene, 1)
     scene.lapse(job_id)
     assert scene.run(jobs.sweep(scene.queue)) == Sweep((), (job_id,))
     assert scene.tokens() == 0
 
 
-def test_a_cap_that_was_lowered_kills_what_is_above_it(scene: Scene) -> None:
+def test_sweep_makes_a_job_already_above_max_stalled_dead(scene: Scene) -> None:
     (job_id,) = held(scene, 1)
     scene.execute("HSET", scene.keys.job(job_id), "stalled", 7)
     scene.lapse(job_id)
@@ -91,7 +91,7 @@ def test_a_cap_that_was_lowered_kills_what_is_above_it(scene: Scene) -> None:
     assert scene.row(job_id)[b"stalled"] == b"8"
 
 
-def test_the_sweep_takes_at_most_its_limit_the_longest_lapsed_first(scene: Scene) -> None:
+def test_sweep_takes_at_most_limit_jobs_oldest_expiry_first(scene: Scene) -> None:
     ids = held(scene, 5)
     scene.lapse(*reversed(ids))
     swept = scene.run(jobs.sweep(scene.queue, max_stalled=9, limit=2))
@@ -100,7 +100,7 @@ def test_the_sweep_takes_at_most_its_limit_the_longest_lapsed_first(scene: Scene
 
 
 @pytest.mark.parametrize("verb", ["reap", "sweep"])
-def test_ghosts_in_active_are_dropped_and_nothing_is_created(scene: Scene, verb: str) -> None:
+def test_reap_and_sweep_drop_active_ids_without_a_row(scene: Scene, verb: str) -> None:
     (job_id,) = held(scene, 1)
     scene.lapse(job_id)
     ghosts = [scene.ghost("active", n) for n in (1, 2)]
@@ -112,7 +112,7 @@ def test_ghosts_in_active_are_dropped_and_nothing_is_created(scene: Scene, verb:
     assert scene.tokens() == 1
 
 
-def test_a_row_that_is_no_hash_is_a_ghost_too(scene: Scene) -> None:
+def test_sweep_drops_an_active_id_whose_row_is_not_a_hash(scene: Scene) -> None:
     (job_id,) = held(scene, 1)
     scene.execute("DEL", scene.keys.job(job_id))
     scene.execute("SET", scene.keys.job(job_id), "nonsense")
@@ -125,7 +125,9 @@ def test_a_row_that_is_no_hash_is_a_ghost_too(scene: Scene) -> None:
 @pytest.mark.leaves_unsound("jobs in hand whose lane is no lane")
 @pytest.mark.parametrize("damaged", ["lane", "ring"])
 @pytest.mark.parametrize("verb", ["reap", "sweep"])
-def test_what_cannot_come_back_hides_no_lapse_behind_it(scene: Scene, verb: str, damaged: str) -> None:
+def test_jobs_of_a_corrupt_lane_do_not_block_recovery_of_other_expired_jobs(
+    scene: Scene, verb: str, damaged: str
+) -> None:
     group = lane_id("acme")
     stuck = scene.minter.mint_many(230)
     for job_id in stuck:
