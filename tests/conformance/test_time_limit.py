@@ -43,7 +43,7 @@ def test_parked_consumer_scenario_times_out_when_claims_are_refused(
     damage(monkeypatch, Break("", ("claim",), r"\A(#![^\n]*\n)", "#!lua\nerror('no')\n", set()))
     monkeypatch.setattr("echomq.conformance.scenarios.client_promises.WAIT_S", 0.5)
     # The short wait is not for the consumer's start and stop.
-    monkeypatch.setattr("echomq.conformance.scenarios.client_promises._soon", lambda _, work: work)
+    monkeypatch.setattr("echomq.conformance.scenarios.client_promises._await_with_timeout", lambda _, work: work)
     with ServerUnderTest(server.url, wire=4) as target:
         (result,) = run(target, choose([name]))
     assert (result.status, result.seen) == (ScenarioStatus.FAIL, "the consumer parks: not within 0.5 s")

@@ -62,7 +62,7 @@ def _run_silently(scene: ScenarioQueue, work: Coroutine[Any, Any, None]) -> None
         logger.setLevel(level)
 
 
-async def _soon(description: str, work: Awaitable[None]) -> None:
+async def _await_with_timeout(description: str, work: Awaitable[None]) -> None:
     try:
         async with asyncio.timeout(WAIT_S):
             await work
@@ -78,11 +78,11 @@ async def _consuming(
         return handler(job)
 
     consumer = Consumer(scene.target.connection_factory(), scene.queue, handle, watch=Telemetry(), **options)
-    await _soon("a consumer starts", consumer.start())
+    await _await_with_timeout("a consumer starts", consumer.start())
     try:
         yield consumer
     finally:
-        await _soon("a consumer stops", consumer.stop(0))
+        await _await_with_timeout("a consumer stops", consumer.stop(0))
 
 
 async def _wait_until(description: str, condition: Callable[[], object]) -> None:
