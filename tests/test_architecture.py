@@ -42,12 +42,12 @@ def test_every_path_in_a_picture_exists() -> None:
     assert sorted(path for path in named if not exists(path)) == []
 
 
-def test_the_page_names_every_family_of_scripts() -> None:
+def test_architecture_page_mentions_every_lua_script_folder() -> None:
     families = {path.parent.name for path in lua_files.SCRIPTS.values()}
     assert families - set(re.findall(r"`(\w+)/", PAGE)) == set()
 
 
-def test_the_layers_are_in_the_order_of_the_contract() -> None:
+def test_layer_diagram_matches_the_import_linter_contract() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
     (layers,) = [each["layers"] for each in contracts if each.get("containers") == ["echomq"]]
     rows: dict[int, list[str]] = {}

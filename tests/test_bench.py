@@ -28,7 +28,7 @@ def harness(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-def test_a_round_sends_and_runs_every_job_once(tmp_path: Path) -> None:
+def test_benchmark_round_sends_and_runs_every_job_once(tmp_path: Path) -> None:
     import measures
     from contestant import Contestant
 
@@ -40,7 +40,7 @@ def test_a_round_sends_and_runs_every_job_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_the_everyday_job_runs_under_the_command_and_keeps_its_results(tmp_path: Path, monkeypatch) -> None:
+def test_everyday_benchmark_runs_every_job_once_and_stores_its_result(tmp_path: Path, monkeypatch) -> None:
     import measures
     from contestant import Contestant, Server
 
@@ -58,7 +58,7 @@ def test_the_everyday_job_runs_under_the_command_and_keeps_its_results(tmp_path:
 
 
 @pytest.mark.slow
-def test_a_worker_at_a_distance_runs_jobs_that_wait(tmp_path: Path) -> None:
+def test_benchmark_applies_simulated_latency_and_job_wait_time(tmp_path: Path) -> None:
     import measures
     from contestant import Contestant
 
@@ -72,7 +72,7 @@ def test_a_worker_at_a_distance_runs_jobs_that_wait(tmp_path: Path) -> None:
     assert drained["rate"] < 600  # two slots of 5 ms make 400 a second, and timers tell only milliseconds
 
 
-def test_the_relay_passes_bytes_on_and_ends_with_its_parent() -> None:
+def test_latency_relay_forwards_bytes_and_exits_with_its_parent() -> None:
     require_linux("prctl")
     require_compiler()
     program = "import sys, relay\nwith relay.relayed(int(sys.argv[1]), 1) as port: print(port, flush=True); input()"
@@ -92,7 +92,7 @@ def test_the_relay_passes_bytes_on_and_ends_with_its_parent() -> None:
 @pytest.mark.extra
 @pytest.mark.deadline(120)
 @pytest.mark.parametrize(("program", "verdicts"), [("batches", 1), ("streams", 4), ("listeners", 2), ("copying", 2)])
-def test_a_program_with_goals_comes_to_its_verdicts(program: str, verdicts: int) -> None:
+def test_benchmark_with_goals_prints_each_verdict_and_a_matching_exit_code(program: str, verdicts: int) -> None:
     """At this scale, and beside other tests, they may be either."""
     require_linux("prctl and /proc")
     if program == "batches" and find_programs() is None:
@@ -102,7 +102,7 @@ def test_a_program_with_goals_comes_to_its_verdicts(program: str, verdicts: int)
     assert (len(seen), done.returncode) == (verdicts, int("MISSED" in seen)), done.stdout + done.stderr
 
 
-def test_without_a_new_redis_the_message_says_what_to_install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_outdated_redis_server_error_says_what_to_install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     import environments
 
     old = tmp_path / "redis-server"
@@ -116,7 +116,7 @@ def test_without_a_new_redis_the_message_says_what_to_install(tmp_path: Path, mo
     assert environments.redis_server() == str(old)
 
 
-def test_the_chart_gives_each_group_its_scale_and_names_stay_text() -> None:
+def test_chart_scales_each_group_separately_and_escapes_names() -> None:
     from chart import BARS, bars
 
     picture = ET.fromstring(bars({"a <b>": {"we": 403.0, "R&D": 100.0}, "c": {"we": 200.0}}))
@@ -125,7 +125,7 @@ def test_the_chart_gives_each_group_its_scale_and_names_stay_text() -> None:
     assert {"a <b>", "R&D", "400/s"} <= {each.text for each in picture.iterfind("{*}text")}
 
 
-def test_lost_and_repeated_jobs_show() -> None:
+def test_faults_counts_lost_and_repeated_jobs() -> None:
     from worker import Execution, faults
 
     ran = [Execution(number, 0.0) for number in (0, 1, 1, 3)]
@@ -136,7 +136,7 @@ def test_lost_and_repeated_jobs_show() -> None:
     ("value", "text"),
     [(25_856, "26,000"), (698, "700"), (9.96, "10"), (3, "3.0"), (0.564, "0.56"), (0, "0"), (-0.25, "-0.25")],
 )
-def test_figures_have_two_digits(value: float, text: str) -> None:
+def test_figures_are_rounded_to_two_significant_digits(value: float, text: str) -> None:
     from report import written
 
     assert written(value) == text
@@ -153,7 +153,7 @@ def test_figures_have_two_digits(value: float, text: str) -> None:
         ([1, 1], [0, 0], True, ""),
     ],
 )
-def test_the_advantage_agrees_with_the_figures_as_they_are_written(
+def test_advantage_ratio_is_computed_from_the_rounded_figures(
     first: list[float], other: list[float], more: bool, text: str
 ) -> None:
     from report import advantage
@@ -164,7 +164,9 @@ def test_the_advantage_agrees_with_the_figures_as_they_are_written(
 
 
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="the method names the processor, as Linux does on x86")
-def test_a_whole_run_is_written_into_the_pages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_benchmark_results_are_written_into_the_readme_and_docs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     import field
     import pages
     from contestant import Contestant

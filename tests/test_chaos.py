@@ -130,13 +130,15 @@ SOUND = [
         *((kind, [event(kind, text="x")], {}) for kind in ("wrong result", "crashed", "stuck", "audit")),
     ],
 )
-def test_the_count_notices(kind: str | None, more: list[Event], dead: dict[str, str], tmp_path: Path) -> None:
+def test_fault_counter_detects_each_kind_of_fault(
+    kind: str | None, more: list[Event], dead: dict[str, str], tmp_path: Path
+) -> None:
     found = count.faults(SOUND + more, {"doomed": "no attempt works"} | dead)
     assert {name: len(cases) for name, cases in found.items() if cases} == ({kind: 1} if kind else {})
     assert count.report(found, tmp_path / "faults.json") == (1 if kind else 0)
 
 
-def test_only_a_run_of_a_minute_must_have_claimed_ahead_heard_live_and_batched() -> None:
+def test_untried_features_are_reported_only_for_runs_of_a_minute_or_more() -> None:
     tried = [event("claimed ahead", jobs=1, ordered=1), event("done", "same"), event("called", languages=["en", "en"])]
     runs = [(SOUND, 59), (SOUND, 60), (SOUND + tried, 60)]
     assert [sum(map(len, count.untried(*run).values())) for run in runs] == [0, 4, 0]
@@ -154,7 +156,7 @@ def test_stuck_dead_and_damaged_jobs_are_found_on_the_server() -> None:
 
 
 @pytest.mark.slow
-def test_a_process_that_crashes_or_hangs_is_written_down(tmp_path: Path) -> None:
+def test_crashed_or_hung_process_is_recorded_in_the_journal(tmp_path: Path) -> None:
     with process_group() as group:
         process = AppProcess("worker-1", tmp_path, {"CHAOS_SEED": "1"}, group)  # without a URL
         wait_until(lambda: not process.running)
@@ -166,7 +168,7 @@ def test_a_process_that_crashes_or_hangs_is_written_down(tmp_path: Path) -> None
 
 @pytest.mark.chaos
 @pytest.mark.deadline(300)
-def test_a_short_run_finds_nothing(tmp_path: Path) -> None:
+def test_short_chaos_run_starts_every_kind_of_job_and_finds_no_faults(tmp_path: Path) -> None:
     """With this seed it kills the server, and the worker with the shortest lease."""
     ran = subprocess.run(
         [sys.executable, "-m", "support.chaos", "--minutes", "0.06", "--seed", "526", "--into", str(tmp_path)],

@@ -117,7 +117,7 @@ def run(*words: str, cwd: Path) -> subprocess.CompletedProcess[str]:
     return done
 
 
-def test_the_first_program_runs_as_pasted_and_so_does_its_worker(here: Path) -> None:
+def test_first_readme_example_and_its_worker_run_as_pasted(here: Path) -> None:
     assert "echomq worker tasks:mq --burst" in README.read_text(encoding="utf-8")
     output = run(sys.executable, "tasks.py", cwd=here).stdout
     assert re.fullmatch(r"JOB[0-9A-Za-z]{11} waits for a worker\n", output)
@@ -127,7 +127,7 @@ def test_the_first_program_runs_as_pasted_and_so_does_its_worker(here: Path) -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", LATER)
-def test_every_other_program_runs_as_pasted(name: str, here: Path) -> None:
+def test_every_other_doc_example_runs_as_pasted(name: str, here: Path) -> None:
     (here / "pasted.py").write_text(LATER[name], encoding="utf-8")
     runner = ["-m", "pytest", "-o", "echomq_app=tasks:mq"] if "def test_" in LATER[name] else []
     said = run(sys.executable, *runner, "pasted.py", cwd=here).stderr
@@ -137,7 +137,9 @@ def test_every_other_program_runs_as_pasted(name: str, here: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.deadline(300)
 @pytest.mark.parametrize("checker", ["mypy", "basedpyright"])
-def test_every_program_passes_the_type_checker(checker: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_doc_example_passes_the_type_checker(
+    checker: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     pytest.importorskip(checker, reason=f"{checker} comes with the dev group, not with the test group")
     files = {"tasks": FIRST, **LATER, **NAMED}
     for name, program in files.items():
@@ -180,7 +182,7 @@ def help_of(command: str) -> str:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.relative_to(ROOT).as_posix())
-def test_every_command_that_is_named_exists(page: Path) -> None:
+def test_every_documented_command_and_option_exists(page: Path) -> None:
     makefile = (ROOT / "Makefile").read_text(encoding="utf-8")
     known = set(re.findall(r"^([\w-]+):", makefile, re.MULTILINE))
     known |= {f"{setting}=" for setting in re.findall(r"^(\w+) \?=", makefile, re.MULTILINE)}
@@ -194,19 +196,19 @@ def test_every_command_that_is_named_exists(page: Path) -> None:
                 assert option in helped, line
 
 
-def test_only_the_notes_on_upgrading_name_a_hidden_command() -> None:
+def test_hidden_commands_are_mentioned_only_on_the_upgrading_page() -> None:
     hidden = re.compile(r"echomq (stats|running|dead|drain|repeats)\b")
     assert [page.stem for page in PAGES if hidden.search(page.read_text(encoding="utf-8"))] == ["upgrading"]
 
 
-def test_a_page_that_names_its_files_names_them_all() -> None:
+def test_tutorial_and_recipe_pages_give_every_example_a_file_name() -> None:
     """Otherwise no test would run the others."""
     for page in filter(files_of, PAGES):
         assert page.stem in ("tutorial", "how-it-works") or page.parent.name == "recipes"
         assert all(re.match(r"# \w+\.py", program) for program in programs(page)), page.name
 
 
-def test_code_fits_the_width_of_the_site() -> None:
+def test_doc_examples_fit_80_columns() -> None:
     lines = [line for page in [README, *FOR_USERS] for code in programs(page) for line in code.splitlines()]
     assert [line for line in lines if len(line) > 80] == []
 
@@ -215,12 +217,12 @@ def test_no_wrapped_line_turns_into_a_list_item() -> None:
     assert [page.name for page in FOR_USERS if re.search(r"^ +(\d+\.|[*+-]) ", prose(page), re.MULTILINE)] == []
 
 
-def test_no_install_line_asks_an_index_for_echomq() -> None:
+def test_no_install_instruction_fetches_echomq_from_a_package_index() -> None:
     wrong = re.compile(r"pip install (?:-\S+ )*['\"]?echomq\b")
     assert [str(path.relative_to(ROOT)) for path, text in repository().items() if wrong.search(text)] == []
 
 
-def test_no_program_puts_a_payload_of_its_own_into_a_queue_that_an_app_serves() -> None:
+def test_raw_payload_examples_avoid_queues_used_by_app_examples() -> None:
     every = [program for page in PAGES for program in programs(page)]
     served = {queue for program in every for queue in re.findall(r"@mq\.job\(.*queue=\"(\w+)\"", program)}
     raw = {name for each in every for name in re.findall(r"(?:(?:jobs|lanes)\.enqueue\w*|Node)\(\"(\w+)\"", each)}
@@ -261,7 +263,7 @@ def test_the_readme_installs_and_runs_its_first_job_with_the_systems_python(here
     assert "to ada@example.org: It works" in done.stdout
 
 
-def test_every_link_and_anchor_leads_somewhere() -> None:
+def test_every_link_and_anchor_resolves() -> None:
     broken: list[str] = []
     for page in (path for path in repository() if path.suffix == ".md"):
         for target, anchor in LINK.findall(prose(page)):
@@ -273,7 +275,7 @@ def test_every_link_and_anchor_leads_somewhere() -> None:
     assert broken == []
 
 
-def test_every_page_named_in_the_repository_exists() -> None:
+def test_every_docs_path_mentioned_in_the_repository_exists() -> None:
     ours = re.compile(r"(?<!\w/)docs/[\w/-]+\.md")  # not the end of a URL
     named = {(path, page) for path, text in repository().items() for page in ours.findall(text)}
     assert named
@@ -292,7 +294,7 @@ def test_every_page_is_linked_from_readme() -> None:
     assert {page.relative_to(ROOT).as_posix() for page in DOCS if page.parent.name != "reference"} <= linked
 
 
-def test_every_error_is_explained() -> None:
+def test_errors_page_documents_every_public_error() -> None:
     text = (ROOT / "docs" / "errors.md").read_text(encoding="utf-8")
     explained = set(re.findall(r"`(\w+(?:Error|Warning)|Job(?:Failed|Cancelled))`", text))
     known = set(errors.__all__)
@@ -300,19 +302,19 @@ def test_every_error_is_explained() -> None:
     assert explained - known - {"TimeoutError", "TypeError", "ValueError"} == set()
 
 
-def test_every_verb_on_jobs_is_explained() -> None:
+def test_building_blocks_page_documents_every_function_of_the_jobs_module() -> None:
     text = (ROOT / "docs" / "building-blocks.md").read_text(encoding="utf-8")
     verbs = {name for name in jobs.__all__ if inspect.isfunction(getattr(jobs, name))}
     assert {verb for verb in verbs if not re.search(rf"`{verb}\(", text)} == set()
 
 
-def test_every_variable_that_is_named_is_read_by_the_code() -> None:
+def test_every_documented_environment_variable_is_read_by_the_code() -> None:
     code = "".join(repository()[path] for path in [ROOT / "hatch_build.py", *(ROOT / "src").rglob("*.py")])
     named = {name for page in PAGES for name in re.findall(r"\bECHOMQ_\w+", repository()[page])}
     assert {name for name in named if f'"{name}"' not in code} == set()
 
 
-def test_the_public_face_is_what_the_docs_import() -> None:
+def test_doc_examples_import_only_public_names_from_echomq() -> None:
     for page in PAGES:
         for program in programs(page):
             for names in re.findall(r"^from echomq import (.+)$", program, re.MULTILINE):

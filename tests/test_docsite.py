@@ -52,7 +52,7 @@ def test_every_page_is_in_the_navigation(docsite, tmp_path):
     assert pages == set(re.findall(r"[\w/-]+\.md", str(nav)))
 
 
-def test_every_example_is_in_their_list(docsite, tmp_path):
+def test_examples_index_links_to_every_example_page(docsite, tmp_path):
     docsite("pages").collect(tmp_path)
     linked = re.findall(r"\]\((\w+\.md)\)", (tmp_path / "examples" / "index.md").read_text(encoding="utf-8"))
     assert {"index.md", *linked} == {page.name for page in (tmp_path / "examples").iterdir()}
@@ -71,7 +71,7 @@ def test_every_example_is_in_their_list(docsite, tmp_path):
         ("`[a](../../README.md)` [b](https://example.org/)", "`[a](../../README.md)` [b](https://example.org/)"),
     ],
 )
-def test_a_link_of_the_repository_becomes_one_of_the_site(docsite, written, on_the_site):
+def test_repository_links_are_rewritten_to_site_links(docsite, written, on_the_site):
     page = ROOT / "docs" / "recipes" / "webhook.md"
     assert docsite("pages").with_site_links(written, page, "recipes/webhook.md") == on_the_site
 

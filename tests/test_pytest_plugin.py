@@ -70,7 +70,7 @@ def project(tmp_path: Path) -> Project:
     return Project(tmp_path)
 
 
-def test_each_test_has_the_app_on_a_server_with_empty_queues(project: Project) -> None:
+def test_echomq_fixture_gives_each_test_empty_queues(project: Project) -> None:
     project.write(
         "test_it.py",
         """
@@ -100,7 +100,7 @@ def test_alone():
 
 
 @pytest.mark.slow
-def test_coroutines_need_no_plugin_of_any_kind(project: Project) -> None:
+def test_echomq_fixture_works_in_async_tests_without_an_async_plugin(project: Project) -> None:
     project.write("conftest.py", COROUTINES)
     project.write(
         "test_it.py",
@@ -122,7 +122,7 @@ async def test_sends(echomq, n):
 
 
 @pytest.mark.slow
-def test_under_anyio_too_with_a_loop_that_outlives_a_test(project: Project) -> None:
+def test_echomq_fixture_works_under_anyio_with_a_module_scoped_loop(project: Project) -> None:
     pytest.importorskip("anyio", reason="anyio comes with watchfiles, of the test group")
     project.write(
         "test_it.py",
@@ -152,7 +152,7 @@ async def test_sends(one_loop, echomq, n):
 
 
 @pytest.mark.slow
-def test_workers_of_xdist_have_a_server_each(project: Project) -> None:
+def test_each_xdist_worker_gets_a_separate_server(project: Project) -> None:
     project.write(
         "test_it.py",
         """
@@ -173,7 +173,7 @@ def test_sends(echomq, echomq_server, n):
 
 
 @pytest.mark.slow
-def test_on_a_given_server_each_test_has_queues_of_its_own(project: Project, server: Server) -> None:
+def test_echomq_url_option_gives_each_test_isolated_queues_on_that_server(project: Project, server: Server) -> None:
     project.write(
         "test_it.py",
         """
@@ -199,7 +199,7 @@ def test_sends_again(echomq):
 
 
 @pytest.mark.slow
-def test_a_fixture_of_ones_own_says_which_app(project: Project) -> None:
+def test_overriding_the_echomq_app_fixture_selects_the_app(project: Project) -> None:
     project.write("pytest.ini", "[pytest]\npythonpath = .\n")
     project.write("other.py", TASKS)
     project.write("conftest.py", "import pytest, tasks\n@pytest.fixture\ndef echomq_app():\n    return tasks.mq\n")
@@ -225,7 +225,7 @@ class TestOther:
 
 
 @pytest.mark.slow
-def test_without_an_app_it_says_what_to_write(project: Project) -> None:
+def test_missing_or_wrong_echomq_app_setting_error_suggests_a_fix(project: Project) -> None:
     project.write("test_it.py", "def test_one(echomq): pass\n")
     project.write("pytest.ini", "[pytest]\npythonpath = .\n")
     assert "set echomq_app = tasks:mq in pytest's settings" in project.run()
@@ -234,7 +234,7 @@ def test_without_an_app_it_says_what_to_write(project: Project) -> None:
 
 
 @pytest.mark.slow
-def test_a_failing_assertion_shows_the_test_and_the_nearest(project: Project) -> None:
+def test_failed_assert_enqueued_shows_the_nearest_job_and_hides_internal_frames(project: Project) -> None:
     project.write(
         "test_it.py",
         """
@@ -252,7 +252,7 @@ def test_one(echomq):
 
 
 @pytest.mark.slow
-def test_a_failing_test_ends_the_server_as_well(project: Project) -> None:
+def test_server_is_stopped_after_a_failed_or_aborted_test_run(project: Project) -> None:
     project.write(
         "test_it.py",
         """
@@ -271,7 +271,7 @@ def test_ends(echomq):
 
 
 @pytest.mark.slow
-def test_it_costs_nothing_to_those_who_do_not_use_it() -> None:
+def test_plugin_and_app_do_not_import_each_other_until_used() -> None:
     program = (
         "import sys, json, pytest; before = set(sys.modules); import echomq.pytest_plugin; "
         "print(json.dumps(sorted(set(sys.modules) - before)))"
@@ -286,6 +286,6 @@ def test_it_costs_nothing_to_those_who_do_not_use_it() -> None:
     assert done.stdout.split() == ["False", "False"]
 
 
-def test_the_package_names_the_plugin() -> None:
+def test_pyproject_declares_the_pytest11_entry_point() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     assert project["entry-points"]["pytest11"] == {"echomq": "echomq.pytest_plugin"}

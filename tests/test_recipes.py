@@ -45,7 +45,7 @@ def browser_for(app):
 
 
 @pytest.mark.slow
-async def test_the_page_shows_the_progress_and_then_the_report(recipe, server):
+async def test_progress_recipe_shows_progress_and_then_the_report(recipe, server):
     reports = recipe("progress")
     pages = []
 
@@ -95,7 +95,7 @@ def api(monkeypatch):
         thread.join()
 
 
-def test_a_429_holds_up_one_customer_and_costs_no_attempt(recipe, api, server):
+def test_http_429_delays_only_one_customer_and_does_not_use_up_an_attempt(recipe, api, server):
     sync = recipe("rate-limited-api")
     api.update({1: [429], 3: [404], 4: [503]})
     with sync.mq.testing(server.url):
@@ -111,7 +111,7 @@ def test_a_429_holds_up_one_customer_and_costs_no_attempt(recipe, api, server):
         assert (limited.get(0), unlucky.get(0)) == ("/customers/1?page=7", "/customers/4?page=7")
 
 
-def test_an_import_that_fails_goes_on_after_its_last_whole_batch(recipe, server, tmp_path):
+def test_failed_import_resumes_after_its_last_complete_batch(recipe, server, tmp_path):
     importer = recipe("long-import")
     lines = "".join(f'{number},"Tasse, grün"\r\n' for number in range(3_500))
     (tmp_path / "products.csv").write_text(f"sku,name\r\n{lines}\r\n", encoding="utf-8-sig")
@@ -133,7 +133,7 @@ def test_an_import_that_fails_goes_on_after_its_last_whole_batch(recipe, server,
 
 
 @pytest.mark.slow
-def test_the_alarm_is_silent_only_after_a_recent_success(recipe, server, tmp_path, monkeypatch):
+def test_nightly_report_check_passes_only_after_a_recent_success(recipe, server, tmp_path, monkeypatch):
     monkeypatch.setenv("ECHOMQ_URL", server.url)
     nightly = recipe("nightly-report")
 
@@ -152,7 +152,7 @@ def test_the_alarm_is_silent_only_after_a_recent_success(recipe, server, tmp_pat
     assert nightly.is_overdue(datetime.now(UTC) + timedelta(hours=28))
 
 
-async def test_an_order_is_shipped_after_its_webhook_and_cancelled_without(recipe, server, monkeypatch, capsys):
+async def test_order_ships_after_the_payment_webhook_or_is_cancelled_on_timeout(recipe, server, monkeypatch, capsys):
     monkeypatch.setenv("TOKEN", "secret")
     orders = recipe("webhook")
     async with orders.mq.testing(server.url), browser_for(orders.app) as browser:
@@ -177,7 +177,7 @@ async def test_an_order_is_shipped_after_its_webhook_and_cancelled_without(recip
 
 
 @pytest.mark.slow
-def test_each_queue_gets_a_primary_of_its_own(recipe, cluster, tmp_path, monkeypatch):
+def test_many_primaries_recipe_spreads_its_queues_over_all_primaries(recipe, cluster, tmp_path, monkeypatch):
     monkeypatch.setenv("ECHOMQ_URL", cluster.url)
     events = recipe("many-primaries")
     assert {cluster.primary_of(queue) for queue in events.QUEUES} == set(cluster.primaries)

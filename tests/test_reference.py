@@ -159,13 +159,13 @@ def examples() -> Iterator[tuple[str, str]]:
 EXAMPLES = list(examples())
 
 
-def test_the_examples_are_found_and_fit_the_site() -> None:
+def test_docstring_examples_are_found_and_fit_80_columns() -> None:
     assert len(EXAMPLES) >= 20
     assert [name for name, example in EXAMPLES if max(map(len, example.splitlines())) > 80] == []
 
 
 @pytest.mark.parametrize("example", [pytest.param(example, id=name) for name, example in EXAMPLES])
-def test_every_example_runs_and_so_do_its_jobs(
+def test_every_docstring_example_and_its_jobs_run_without_failures(
     example: str, server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tasks,) = PYTHON_BLOCK.findall((REFERENCE / "index.md").read_text(encoding="utf-8"))

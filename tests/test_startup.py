@@ -24,7 +24,7 @@ mq.job(name="process", process=True)(collector)
 
 
 @pytest.mark.parametrize("processes", ["1", pytest.param("2", marks=pytest.mark.slow)])
-def test_the_app_is_imported_with_the_collector_on_and_may_turn_it_off(server, tmp_path, processes):
+def test_app_is_imported_with_gc_enabled_and_may_disable_it(server, tmp_path, processes):
     (tmp_path / "tasks.py").write_text(TASKS)
     with EchoMQ(server.url) as mq:
         jobs = [mq.remote(name).enqueue() for name in ("thread", "process")]

@@ -87,7 +87,7 @@ ALONE = ["-p", "no:cacheprovider", "-p", "no:xdist"]
 
 
 @pytest.mark.slow
-def test_the_harness_fails_what_it_must(tmp_path: Path) -> None:
+def test_harness_fails_tests_that_hang_or_leave_inconsistent_keys(tmp_path: Path) -> None:
     cases = tmp_path / "test_cases.py"
     cases.write_text(CASES)
     done = subprocess.run(

@@ -20,7 +20,7 @@ def test_a_commit_survives_a_restart_and_nothing_listens_on_tcp(postgres: Databa
 
 
 @pytest.mark.usefixtures("running_postgres")
-def test_it_ends_with_its_parent() -> None:
+def test_postgres_exits_with_its_parent_process() -> None:
     program = "import os, support.postgres as p; print(p.Postgres().start().folder, flush=True); os._exit(0)"
     folder = Path(python("-c", program, folder=Path(__file__).parent).stdout.strip())
     assert folder.name.startswith("emq-pg-")

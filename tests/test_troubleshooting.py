@@ -38,7 +38,7 @@ def is_in_the_source(quote: str) -> bool:
     return any(map(pattern.search, texts()))
 
 
-def test_every_paragraph_on_a_message_begins_with_its_quote() -> None:
+def test_every_log_message_entry_starts_with_the_quoted_message() -> None:
     entries = [each for each in SECTION.partition("\n## ")[0].split("\n\n")[1:] if not each.startswith("#")]
     assert len(entries) >= 15
     assert [each for each in entries if not each.startswith("**`")] == []
@@ -52,5 +52,5 @@ def test_a_quoted_message_is_in_the_source(quote: str) -> None:
 @pytest.mark.parametrize(
     "quote", ["waiting for a server: ...", "waiting for ... server", "Whether this is a long wait"]
 )
-def test_a_misquote_or_a_docstring_is_not(quote: str) -> None:
+def test_source_search_rejects_misquotes_and_docstrings(quote: str) -> None:
     assert not is_in_the_source(quote)

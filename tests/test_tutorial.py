@@ -19,7 +19,7 @@ def embedded_server(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.deadline(180)
-def test_the_tutorial_prints_what_it_shows(tmp_path, server):
+def test_tutorial_commands_print_the_documented_output(tmp_path, server):
     changes = {"valkey://localhost:6379/0": server.url, "dash shop:mq": "dash shop:mq --port 0"}
     typed = follow(DOCS / "tutorial.md", tmp_path, changes)
     assert (typed[0], typed[-1]) == ("python checkout.py", "echomq health")
@@ -27,13 +27,13 @@ def test_the_tutorial_prints_what_it_shows(tmp_path, server):
 
 
 @pytest.mark.slow
-def test_a_retry_a_delay_and_a_sleep_wait_in_one_list_by_their_times(tmp_path):
+def test_how_it_works_example_lists_retry_delay_and_sleep_by_due_time(tmp_path):
     assert follow(DOCS / "how-it-works.md", tmp_path) == ["python timeline.py", "echomq jobs --state scheduled"]
     listed = python("-m", "echomq", "jobs", "--state", "scheduled", folder=tmp_path).stdout
     assert listed.index("call_bank") < listed.index("remind") < listed.index("trial")
 
 
-def test_a_page_that_shows_other_output_fails(tmp_path):
+def test_tutorial_checker_fails_when_output_differs_from_the_page(tmp_path):
     page = tmp_path / "page.md"
     page.write_text("```python\n# a.py\nprint('attempt 1')\n```\n\n```console\n$ python a.py\nattempt 2\n```\n")
     with pytest.raises(AssertionError, match=r"did not print \['attempt 2'\]"):

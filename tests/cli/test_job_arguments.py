@@ -35,7 +35,7 @@ def parsed(annotation, path, max_payload=1_000):
         (RootModel[set[Decimal]], "[N]", RootModel[set[Decimal]]({EXACT})),
     ],
 )
-def test_a_decimal_keeps_its_digits(tmp_path, annotation, text, expected):
+def test_decimal_argument_keeps_its_full_precision(tmp_path, annotation, text, expected):
     (path := tmp_path / "value.json").write_text(text.replace("N", DIGITS) + "\r\n", encoding="utf-8-sig")
     assert repr(parsed(annotation, path)) == repr(expected)
 

@@ -155,7 +155,7 @@ def test_lane_counts_are_sampled_for_many_lanes_unless_exact_is_given(run_cli: A
     assert "no live worker serves it and about 1,1" in run_cli("health").out
 
 
-def test_the_only_job_among_very_many_paused_lanes_is_counted(
+def test_single_job_among_many_paused_lanes_is_counted_despite_sampling(
     run_cli: Any, shop: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.app.inspect.queues._SAMPLE", 1)

@@ -147,7 +147,7 @@ def test_links_and_redirects_have_the_prefix(mounted, prefix, forwarded, public)
 
 
 @pytest.mark.parametrize("path", ["/ops/q/workers", "/q/workers", "/workers"])
-def test_an_asgi_path_may_have_any_part_of_the_prefix(mq, path):
+def test_asgi_path_is_routed_with_all_part_or_none_of_root_path(mq, path):
     reply = by_asgi(dashboard(mq, allow=anybody), path, root_path="/ops/q")
     assert reply.status == 200
     assert "/ops/q/workers" in links(reply)

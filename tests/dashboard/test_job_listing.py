@@ -101,7 +101,7 @@ def test_abandoned_searches_stop_sooner_when_many_are_running(
     assert gate.calls < 6 * 9
 
 
-def test_a_search_that_finds_waiting_jobs_still_offers_the_completed(mq: EchoMQ) -> None:
+def test_search_with_pending_matches_still_offers_to_search_completed_jobs(mq: EchoMQ) -> None:
     charge = mq.job(name="charge")(lambda order_id: None)
     charge.enqueue(17)
     burst(mq)
@@ -122,7 +122,7 @@ def test_search_ignores_masked_values_but_finds_unmasked_ones(mq: EchoMQ) -> Non
     assert "Search the completed jobs" in get(masked, "jobs?text=order_id%3D17")
 
 
-def test_the_item_of_a_batch_function_is_masked_under_the_name_of_its_list(mq: EchoMQ) -> None:
+def test_batch_item_is_masked_by_the_name_of_the_list_parameter(mq: EchoMQ) -> None:
     job = mq.batch(name="charge", queue="cards", size=5)(lambda cards, shop: None).enqueue("4111-1", "acme")
     page = get(Site(mq, mask=lambda name, value: "****" if name == "cards" else value), f"job?queue=cards&id={job.id}")
     assert ("4111" in page, "****" in page, "acme" in page) == (False, True, True)

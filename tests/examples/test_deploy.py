@@ -35,24 +35,24 @@ def found(file: str, pattern: str) -> list[str]:
         ("kubernetes.yaml", r"terminationGracePeriodSeconds: (\d+)"),
     ],
 )
-def test_each_waits_for_longer_than_the_grace(file: str, pattern: str) -> None:
+def test_stop_timeout_of_each_deploy_file_exceeds_the_worker_grace(file: str, pattern: str) -> None:
     (seconds,) = found(file, pattern)
     assert int(seconds) >= inspect.signature(Worker).parameters["grace"].default.total_seconds() + 10
 
 
-def test_the_unit_goes_on_restarting_stops_before_its_server_and_outlives_a_job_process() -> None:
+def test_systemd_unit_keeps_restarting_starts_after_the_server_and_survives_oom() -> None:
     unit = configparser.ConfigParser()
     unit.read(DEPLOY / "shop-worker.service")
     assert (unit["Unit"]["StartLimitIntervalSec"], unit["Service"]["OOMPolicy"]) == ("0", "continue")
     assert {"valkey-server.service", "redis-server.service"} <= set(unit["Unit"]["After"].split())
 
 
-def test_the_image_leaves_out_the_embedded_server() -> None:
+def test_dockerignore_excludes_the_embedded_server_folder() -> None:
     assert "**/.echomq" in (DEPLOY / ".dockerignore").read_text().splitlines()
 
 
 @pytest.mark.slow
-def test_the_probes_see_the_worker_and_only_a_missing_one_is_restarted(
+def test_liveness_probe_fails_for_a_stopped_worker_but_not_an_unreachable_server(
     tmp_path: Path, server: Server, queue: str
 ) -> None:
     startup, liveness = map(json.loads, found("kubernetes.yaml", r"command: (\[.*\])"))

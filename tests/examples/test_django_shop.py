@@ -19,7 +19,7 @@ SHOP = ROOT / "examples" / "django_shop"
 
 
 @pytest.mark.slow
-def test_one_command_starts_it_and_an_order_is_paid(
+def test_run_script_starts_the_shop_and_an_order_gets_paid(
     server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SHOP_DATA", str(tmp_path))
@@ -57,7 +57,7 @@ def test_one_command_starts_it_and_an_order_is_paid(
 
 
 @pytest.mark.slow
-def test_its_own_tests_pass_and_load_every_module(tmp_path: Path) -> None:
+def test_shop_test_suite_passes_and_imports_every_module(tmp_path: Path) -> None:
     modules = ["settings", "shop/models", "shop/tasks", "shop/views", "shop/tests", "shop/migrations/0001_initial"]
     done = python("-v", str(SHOP / "manage.py"), "test", "shop", folder=tmp_path, SHOP_DATA=str(tmp_path))
     assert done.returncode == 0, done.stderr[-5_000:]

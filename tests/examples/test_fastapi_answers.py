@@ -112,7 +112,9 @@ def let_lapse(server: Server, *job_ids: str) -> None:
             client.execute("DEL", f"{keys('answers').job(job_id)}:lock")
 
 
-async def test_an_answer_goes_on_after_a_reload_and_a_kill(browser_runner, server, start, url, tmp_path):
+async def test_answer_stream_resumes_after_a_page_reload_and_a_worker_kill(
+    browser_runner, server, start, url, tmp_path
+):
     (words := tmp_path / "words").write_text("." * 3)
     worker = start("-c", HALTING_WORKER, str(words))
     async with browsing(url) as page, browsing(url) as other:
@@ -167,7 +169,7 @@ async def test_behind_nginx_the_page_and_the_manuals_script_stream_and_recover_f
             await both_show("Done.", f"You asked: Why?{REST}")
 
 
-async def test_only_whoever_asked_may_listen(browser_runner, server, url):
+async def test_only_the_asking_browser_can_read_the_answer_stream(browser_runner, server, url):
     async with browsing(url) as page, EchoMQ(server.url) as mq:
         job_id = await ask(page, "Why?")
         await mq.handle(job_id, queue="answers").acancel()

@@ -19,7 +19,7 @@ from support.web import Reply, over_http
 
 
 @pytest.mark.slow
-def test_an_order_is_charged_once_and_a_refused_one_never(server: Server, tmp_path: Path) -> None:
+def test_accepted_order_is_charged_once_and_rejected_order_is_not_charged(server: Server, tmp_path: Path) -> None:
     pytest.importorskip("uvicorn", reason="uvicorn comes with the dev group, not with the test group")
     command = [sys.executable, "-m", "uvicorn", "examples.fastapi_orders.web:app", "--port", "0"]
     settings = {"ECHOMQ_URL": server.url, "DATABASE_URL": f"sqlite+aiosqlite:///{tmp_path}/db"}

@@ -9,5 +9,5 @@ from support.servers import Server
 
 
 @pytest.mark.slow
-def test_a_report_waits_for_its_pages(server: Server) -> None:
+def test_flows_example_prints_the_result_of_its_flow(server: Server) -> None:
     assert output_of(server, "flows") == ["14 letters"]

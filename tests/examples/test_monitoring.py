@@ -44,7 +44,7 @@ def promtool(*words: str | Path, given: str = "") -> str:
     return done.stdout
 
 
-def test_the_files_name_only_metrics_that_exist_and_the_dashboard_shows_them_all() -> None:
+def test_alerts_use_only_existing_metrics_and_grafana_shows_them_all() -> None:
     def named(file: str) -> set[str]:
         return set(re.findall(r"\b(echomq_\w+?)(?:_total|_sum|_count)?\b", (FOLDER / file).read_text()))
 
@@ -52,7 +52,7 @@ def test_the_files_name_only_metrics_that_exist_and_the_dashboard_shows_them_all
 
 
 @pytest.mark.extra
-def test_each_alert_fires_when_it_should_and_not_otherwise() -> None:
+def test_every_alert_rule_passes_its_promtool_cases() -> None:
     promtool("check", "config", FOLDER / "prometheus.yml")
     promtool("check", "rules", FOLDER / "alerts.yml")
     promtool("test", "rules", CASES)
@@ -61,7 +61,7 @@ def test_each_alert_fires_when_it_should_and_not_otherwise() -> None:
 
 
 @pytest.mark.extra
-def test_each_problem_fires_one_alert_and_a_healthy_queue_none(tmp_path: Path) -> None:
+def test_each_queue_problem_fires_one_alert_and_a_healthy_queue_fires_none(tmp_path: Path) -> None:
     def case(problem: QueueProblem | None) -> dict[str, object]:
         values = {f'echomq_problem{{queue="q", problem="{problem}"}}': 1} if problem else {}
         values |= {"up": 1, "echomq_up": 1, 'echomq_workers{queue="q"}': 1, 'echomq_late_seconds{queue="q"}': 90}
@@ -119,7 +119,7 @@ def filled_in(query: str) -> str:
 
 @pytest.mark.extra
 @pytest.mark.deadline(120)
-def test_every_query_of_the_dashboard_has_an_answer(server: Server, queue: str, tmp_path: Path) -> None:
+def test_every_grafana_query_returns_data(server: Server, queue: str, tmp_path: Path) -> None:
     command = ("-m", "echomq.cli", "prometheus", "--port", "0")
     with (
         EchoMQ(server.url, default_queue=ODD_QUEUE, queues=[queue, f"{queue}-blocked"]) as mq,

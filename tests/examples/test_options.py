@@ -11,7 +11,7 @@ from support.servers import Server
 
 
 @pytest.mark.slow
-def test_the_example_of_options_shows_how_each_job_went_on(server: Server) -> None:
+def test_options_example_prints_the_outcome_of_each_job(server: Server) -> None:
     lines = output_of(server, "options")
     assert lines[0] == "one job for both letters to dan: True"
     assert lines[1:4] == [
@@ -27,7 +27,7 @@ def test_the_example_of_options_shows_how_each_job_went_on(server: Server) -> No
 
 
 @pytest.mark.slow
-def test_the_example_of_a_codec_stores_little_and_runs_all(server: Server) -> None:
+def test_codec_example_compresses_the_payload_and_runs_the_job(server: Server) -> None:
     stored, counted = output_of(server, "codec")
     match = re.fullmatch(r"180,000 characters, (\S+) bytes of payload", stored)
     assert match is not None

@@ -16,7 +16,7 @@ from support.subprocesses import Process
 
 
 @pytest.mark.slow
-def test_an_order_survives_a_kill_and_does_each_thing_once(server: Server, tmp_path: Path) -> None:
+def test_order_resumes_after_a_worker_kill_without_repeating_steps(server: Server, tmp_path: Path) -> None:
     def work() -> list[str]:
         printed = run(server, "-m", "echomq.cli", "worker", "examples.order:mq", "--burst")
         # `print` writes the newline separately, so another thread's text may come before it.

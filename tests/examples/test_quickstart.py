@@ -9,7 +9,7 @@ from support.servers import Server
 
 
 @pytest.mark.slow
-def test_the_quickstart_sends_and_a_burst_runs_it(server: Server) -> None:
+def test_quickstart_sends_jobs_that_a_burst_worker_runs(server: Server) -> None:
     assert "echomq worker examples.quickstart:mq" in run(server, "examples/quickstart.py")
     out = run(server, "-m", "echomq.cli", "worker", "examples.quickstart:mq", "--burst")
     # Two threads print at once: a line end of one may follow the other's text.

@@ -9,7 +9,7 @@ from support.servers import Server
 
 
 @pytest.mark.slow
-def test_the_example_prints_what_its_jobs_returned(server: Server) -> None:
+def test_results_example_prints_its_job_results(server: Server) -> None:
     assert output_of(server, "results") == [
         "a has 1",
         "bird has 4",

@@ -12,7 +12,7 @@ from support.servers import Server
 
 
 @pytest.mark.slow
-def test_the_example_registers_lists_and_runs(server: Server) -> None:
+def test_schedules_example_registers_lists_and_runs_its_schedules(server: Server) -> None:
     said = run(server, "examples/schedules.py")
     assert "seconds: registered\nmornings: registered\n" in said
     assert re.search(r"^seconds +0:00:01 +next at ", said, re.MULTILINE)

@@ -11,7 +11,7 @@ from support.examples import ROOT
 from support.servers import Server
 
 
-async def test_the_page_shows_what_waits_runs_and_fails(
+async def test_status_page_shows_pending_active_and_failed_jobs(
     server: Server, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     import httpx

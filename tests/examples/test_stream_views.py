@@ -85,7 +85,7 @@ def site(server, queue, tmp_path):
     [(FASTAPI, UVICORN), (DJANGO, UVICORN), (DJANGO, f"{GUNICORN} --threads 4"), (DJANGO, f"{GUNICORN} -k gevent")],
     ids=["FastAPI", "Django with ASGI", "Django with threads", "Django with gevent"],
 )
-def test_the_headers_arrive_before_the_job_starts_and_each_item_before_the_next(mq, site, source, command):
+def test_sse_view_sends_headers_and_each_item_without_buffering(mq, site, source, command):
     words = SimpleQueue()
 
     @mq.job(name="answer")
@@ -106,7 +106,7 @@ def test_the_headers_arrive_before_the_job_starts_and_each_item_before_the_next(
         assert list(data) == ['data: "completed"']
 
 
-def test_a_reader_who_leaves_cancels_the_job_unless_it_has_completed(mq, site, server):
+def test_client_disconnect_cancels_the_job_unless_it_has_completed(mq, site, server):
     answer = mq.job(name="answer")(lambda: ["a"])
     completed = answer.enqueue()
     burst(mq)

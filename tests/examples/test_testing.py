@@ -39,14 +39,14 @@ def run(folder: Path) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.slow
-def test_its_tests_pass() -> None:
+def test_testing_example_suite_passes() -> None:
     done = run(EXAMPLE)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "5 passed" in done.stdout
 
 
 @pytest.mark.slow
-def test_and_fail_where_the_app_is_wrong(tmp_path: Path) -> None:
+def test_testing_example_suite_fails_when_the_app_is_broken(tmp_path: Path) -> None:
     folder = tmp_path / "testing"
     shutil.copytree(EXAMPLE, folder, ignore=shutil.ignore_patterns("__pycache__"))
     tasks = folder / "tasks.py"

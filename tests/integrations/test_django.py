@@ -57,17 +57,17 @@ def passes(*cases: str, inherited: int = 0, **environment: str) -> None:
     assert f"Ran {written + inherited} tests" in done.stderr
 
 
-def test_the_cases_pass_without_the_real_database(tmp_path: Path) -> None:
+def test_django_test_cases_pass_without_touching_the_real_database(tmp_path: Path) -> None:
     passes("admin", "backend", "checks", "draining", "schedules")
     assert list(tmp_path.glob("real.*")) == []
 
 
 @pytest.mark.slow
-def test_saves_and_steps_in_atomic_blocks() -> None:
+def test_atomic_block_test_cases_pass() -> None:
     passes("atomic", inherited=2)
 
 
-def test_drains_leave_no_connection_that_keeps_the_test_database_from_being_dropped(postgres: Database) -> None:
+def test_drain_leaves_no_connection_that_blocks_dropping_the_test_database(postgres: Database) -> None:
     passes("draining", DATABASE=json.dumps(postgres.django | {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}))
 
 
@@ -121,7 +121,7 @@ def test_with_auto_concurrency_idle_threads_close_their_database_connections(
 
 
 @pytest.mark.slow
-def test_the_command_takes_the_flags_of_the_worker_and_of_django(mq: EchoMQ) -> None:
+def test_echomq_worker_command_accepts_worker_and_django_flags(mq: EchoMQ) -> None:
     served = [mq.remote(name).enqueue() for name in ("shop.tasks.parent_process", "shop.elsewhere.imported")]
     other = mq.remote("shop.tasks.of_the_backport", queue="mail").enqueue()
     flags = ("--burst", "-q", "default=2", "--queue", "idle", "-c3", "--log-format=json", "--settings=settings")
@@ -135,7 +135,7 @@ def test_the_command_takes_the_flags_of_the_worker_and_of_django(mq: EchoMQ) -> 
 
 
 @pytest.mark.slow
-def test_with_debug_no_line_is_printed_twice(mq: EchoMQ) -> None:
+def test_debug_setting_does_not_duplicate_log_lines(mq: EchoMQ) -> None:
     mq.remote("shop.tasks.warns").enqueue()
     done = manage("echomq_worker", "--burst", DEBUG="1")
     assert [done.stderr.count(f"a warning of {who}") for who in ("django.request", "shop")] == [1, 1], done.stderr
@@ -154,14 +154,14 @@ def test_a_startup_hook_may_set_up_logging(mq: EchoMQ, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_worker_in_a_program_gives_its_job_processes_the_project(mq: EchoMQ) -> None:
+def test_programmatic_worker_sets_up_django_in_its_job_processes(mq: EchoMQ) -> None:
     job = mq.remote("shop.tasks.parent_process").enqueue()
     done = in_project("-c", "from echomq import Worker; from echomq.django import mq; Worker(mq, burst=True).run()")
     assert job.state() == "completed", done.stderr
 
 
 @pytest.mark.slow
-def test_other_commands_take_the_app_and_say_when_settings_are_missing(mq: EchoMQ) -> None:
+def test_cli_accepts_the_django_app_and_exits_2_without_settings(mq: EchoMQ) -> None:
     send = ("-m", "echomq", "send", "echomq.django:mq", "shop.tasks.echo", "1")
     done = in_project(*send)
     assert [each.pending for each in mq.inspect.queues() if each.name == "default"] == [1], done.stderr
@@ -171,7 +171,7 @@ def test_other_commands_take_the_app_and_say_when_settings_are_missing(mq: EchoM
 
 
 @pytest.mark.slow
-def test_wrong_settings_are_named() -> None:
+def test_invalid_tasks_settings_raise_improperly_configured() -> None:
     program = """
 import importlib, json, sys
 from django.conf import settings
@@ -199,7 +199,7 @@ for tasks in json.loads(sys.argv[1]):
 
 
 @pytest.mark.slow
-def test_the_apps_attempts_count_for_tasks_and_its_codec_hides_no_arguments() -> None:
+def test_max_attempts_option_applies_to_tasks_and_results_decode_codec_arguments() -> None:
     settings = """
 class Reversed:
     name = "reversed"
@@ -247,7 +247,7 @@ def test_a_worker_starts_without_a_tasks_module_and_finds_tasks_and_their_callba
 
 
 @pytest.mark.slow
-def test_the_checks_warn_of_a_foreign_tasks_module_and_of_a_misplaced_option(tmp_path: Path) -> None:
+def test_system_checks_warn_of_unimportable_tasks_modules_and_misplaced_options(tmp_path: Path) -> None:
     for path, text in {
         "chat/tasks.py": "from a_missing_queue import shared_task",
         "slack/tasks.py": "raise RuntimeError('set BROKER_URL')",
@@ -267,7 +267,7 @@ def test_the_checks_warn_of_a_foreign_tasks_module_and_of_a_misplaced_option(tmp
 
 
 @pytest.mark.slow
-def test_the_mask_is_imported_late_and_a_wrong_one_fails_the_check(tmp_path: Path) -> None:
+def test_mask_is_imported_lazily_and_a_wrong_path_fails_the_system_check(tmp_path: Path) -> None:
     (tmp_path / "masks.py").write_text("from django.contrib.auth.models import User\ndef hide(name, value): ...")
     done = in_project("-m", "django", "check", MORE_SETTINGS="TASKS['default']['OPTIONS']['mask'] = 'masks.hid'")
     assert done.returncode == 1
@@ -276,7 +276,7 @@ def test_the_mask_is_imported_late_and_a_wrong_one_fails_the_check(tmp_path: Pat
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", ["", "import backends"], ids=["the app first", "the subclass first"])
-def test_a_subclass_of_the_backend_has_its_queues_options_and_signals(first: str, tmp_path: Path) -> None:
+def test_backend_subclass_keeps_its_queues_and_options_and_is_the_signal_sender(first: str, tmp_path: Path) -> None:
     (tmp_path / "backends.py").write_text("from echomq.django import Backend\nclass Audited(Backend): ...")
     settings = "TASKS['default']['BACKEND'] = 'backends.Audited'; TASKS['default']['OPTIONS']['audit_log'] = 'a.log'"
     program = f"""
@@ -294,7 +294,7 @@ Worker(mq, burst=True).run()
 
 
 @pytest.mark.slow
-def test_a_test_can_choose_another_backend_without_the_app_of_the_backport() -> None:
+def test_override_settings_switches_the_backend_without_the_backport_app() -> None:
     program = """
 import django_tasks
 from django.test import override_settings
@@ -310,7 +310,7 @@ with override_settings(TASKS={"default": {"BACKEND": "django_tasks.backends.dumm
 
 
 @pytest.mark.slow
-def test_with_the_setting_eager_a_project_needs_no_server() -> None:
+def test_eager_setting_runs_tasks_without_a_server() -> None:
     program = """
 import copy
 from django.conf import settings
@@ -350,7 +350,7 @@ with mq.testing(os.environ["SERVER"]), override_settings(TASKS=off):
     assert '"eager": True' in manage("echomq_worker", MORE_SETTINGS=settings).stderr
 
 
-def test_without_django_the_libraries_are_named() -> None:
+def test_import_without_django_names_the_packages_to_install() -> None:
     done = python("-c", "import sys; sys.modules['django'] = None; import echomq.django")
     assert "pip install django django-tasks" in done.stderr
 
@@ -358,16 +358,16 @@ def test_without_django_the_libraries_are_named() -> None:
 WITH_OUTBOX = 'TASKS["default"]["OPTIONS"]["outbox"] = True'
 
 
-def test_the_cases_of_the_outbox_pass() -> None:
+def test_outbox_test_cases_pass_on_sqlite() -> None:
     passes("outbox", MORE_SETTINGS=WITH_OUTBOX)
 
 
-def test_the_cases_of_the_outbox_pass_on_postgresql(postgres: Database) -> None:
+def test_outbox_test_cases_pass_on_postgresql(postgres: Database) -> None:
     passes("outbox", MORE_SETTINGS=WITH_OUTBOX, DATABASE=json.dumps(postgres.django))
 
 
 @pytest.mark.slow
-def test_the_outbox_refuses_what_would_lose_jobs_or_send_too_many() -> None:
+def test_outbox_refuses_flush_in_a_transaction_and_unsupported_settings() -> None:
     program = """
 from dataclasses import replace
 from django.db import connection, transaction

@@ -16,7 +16,9 @@ import pytest
         ("sentry", "sentry_sdk", "sentry-sdk"),
     ],
 )
-def test_the_missing_library_is_named(extra: str, library: str, package: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_import_error_names_the_package_to_install(
+    extra: str, library: str, package: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setitem(sys.modules, library, None)
     for module in (f"echomq.{extra}", f"echomq.integrations.{extra}"):
         monkeypatch.delitem(sys.modules, module, raising=False)

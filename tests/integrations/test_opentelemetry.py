@@ -91,7 +91,7 @@ def is_child(span: ReadableSpan, parent: ReadableSpan) -> bool:
 
 
 @pytest.mark.parametrize("kind", ["plain", "async"])
-def test_a_trace_goes_from_the_request_into_the_job(
+def test_trace_context_propagates_from_the_request_into_the_job(
     mq: EchoMQ, server: Server, queue: str, seen: Seen, kind: str
 ) -> None:
     inside = []
@@ -162,7 +162,7 @@ def sent_counts(seen: Seen) -> dict[str | None, int]:
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_each_way_to_send_has_one_span_that_is_linked_to_its_jobs(mq: EchoMQ, seen: Seen, way: str) -> None:
+def test_every_send_method_creates_one_span_linked_to_its_jobs(mq: EchoMQ, seen: Seen, way: str) -> None:
     count, send = WAYS[way]
     send(mq.job(name="work")(lambda: None))
     call, made = seen.one("send", "work"), seen.spans("enqueue", "work")
@@ -173,7 +173,7 @@ def test_each_way_to_send_has_one_span_that_is_linked_to_its_jobs(mq: EchoMQ, se
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_a_send_that_fails_leaves_a_span_with_its_error(seen: Seen, way: str) -> None:
+def test_failed_send_records_its_error_on_the_span(seen: Seen, way: str) -> None:
     count, send = WAYS[way]
     with reserved_port() as port:
         mq = EchoMQ(f"valkey://:secret@127.0.0.1:{port}", patience=0, middleware=[OpenTelemetry(**seen.providers)])
@@ -203,7 +203,9 @@ def test_a_bulk_send_counts_only_the_refused_jobs_as_failed(mq: EchoMQ, server: 
     assert sent_counts(seen) == {None: 2, call.attributes["error.type"]: 1}
 
 
-def test_apps_that_share_the_middleware_each_name_their_server(mq: EchoMQ, server: Server, seen: Seen) -> None:
+def test_apps_sharing_the_middleware_each_report_their_own_server_address(
+    mq: EchoMQ, server: Server, seen: Seen
+) -> None:
     other = EchoMQ("valkey://127.0.0.1:1")  # it sends nothing
     with EchoMQ(server.url, default_queue=mq.default_queue) as first:
         other.middleware(first.middleware(OpenTelemetry(**seen.providers)))
@@ -214,7 +216,7 @@ def test_apps_that_share_the_middleware_each_name_their_server(mq: EchoMQ, serve
     assert addresses == [str(server.socket_path), "127.0.0.1"]
 
 
-def test_without_parent_an_attempt_is_only_linked(server: Server, queue: str, seen: Seen) -> None:
+def test_parent_false_links_the_process_span_instead_of_nesting_it(server: Server, queue: str, seen: Seen) -> None:
     with EchoMQ(server.url, default_queue=queue, middleware=[OpenTelemetry(parent=False, **seen.providers)]) as mq:
         mq.job(name="work")(lambda: None).enqueue()
         with seen.span("around the worker"):
@@ -227,7 +229,7 @@ def test_without_parent_an_attempt_is_only_linked(server: Server, queue: str, se
         OpenTelemetry(parent="no")
 
 
-def test_each_attempt_has_a_span_and_a_time_and_only_the_first_a_wait(mq: EchoMQ, seen: Seen) -> None:
+def test_each_attempt_records_a_span_and_duration_but_only_the_first_a_wait_time(mq: EchoMQ, seen: Seen) -> None:
     @mq.job(name="work")
     def work() -> None:
         if current_job().attempt == 1:
@@ -278,7 +280,9 @@ def retry_from(cause: Exception) -> Retry:
     ],
     ids=lambda each: each if isinstance(each, str) else type(each).__name__,
 )
-def test_what_counts_as_an_error(mq: EchoMQ, seen: Seen, error: BaseException, kind: str | None) -> None:
+def test_exceptions_other_than_snooze_and_cancel_mark_the_span_as_failed(
+    mq: EchoMQ, seen: Seen, error: BaseException, kind: str | None
+) -> None:
     @mq.job(name="work", max_attempts=1)
     async def work() -> None:
         raise error
@@ -292,7 +296,7 @@ def test_what_counts_as_an_error(mq: EchoMQ, seen: Seen, error: BaseException, k
         assert job.info().failed_attempts[0].error_class.endswith(span.attributes["error.type"])
 
 
-def test_a_wait_is_no_error_and_each_run_has_its_span(mq: EchoMQ, seen: Seen) -> None:
+def test_sleeping_job_gets_one_ok_span_per_run_in_one_trace(mq: EchoMQ, seen: Seen) -> None:
     @mq.job(name="work")
     def work() -> None:
         current_job().sleep("nap", hours=1)
@@ -306,7 +310,7 @@ def test_a_wait_is_no_error_and_each_run_has_its_span(mq: EchoMQ, seen: Seen) ->
     assert len({span.context.trace_id for span in runs}) == 1
 
 
-async def test_a_job_that_is_handed_back_has_no_error(mq: EchoMQ, seen: Seen) -> None:
+async def test_job_handed_back_at_shutdown_has_an_ok_span(mq: EchoMQ, seen: Seen) -> None:
     @mq.job(name="work")
     async def work() -> None:
         worker.stop()
@@ -355,7 +359,7 @@ def test_flows_callbacks_and_the_sends_of_a_job_share_the_trace(mq: EchoMQ, queu
     assert seen.one("enqueue", "thank").name == f"enqueue {queue}"  # a callback goes to its job's queue
 
 
-def test_so_does_a_callback_that_only_other_workers_know(mq: EchoMQ, seen: Seen) -> None:
+def test_callback_unknown_to_this_worker_stays_in_the_trace(mq: EchoMQ, seen: Seen) -> None:
     mq.job(name="work")(lambda: None)
     mq.run(jobs.enqueue(mq.default_queue, mint(), b'{"v":1,"job":"work","on_success":"billing.thank"}'))
     burst(mq)
@@ -364,7 +368,7 @@ def test_so_does_a_callback_that_only_other_workers_know(mq: EchoMQ, seen: Seen)
     assert f"{sent.context.span_id:016x}" in callback.meta["otel"]["traceparent"]
 
 
-def test_each_occurrence_of_a_schedule_begins_a_trace(mq: EchoMQ, seen: Seen) -> None:
+def test_each_schedule_run_starts_a_new_trace(mq: EchoMQ, seen: Seen) -> None:
     with seen.span("deploy") as deploy:
         mq.job(name="work")(lambda: None).cron("0 0 29 2 *", name="rare").register()
     for _ in range(2):
@@ -375,7 +379,7 @@ def test_each_occurrence_of_a_schedule_begins_a_trace(mq: EchoMQ, seen: Seen) ->
     assert len({each.context.trace_id for each in (*runs, deploy)}) == 3
 
 
-def test_a_context_that_the_sender_gives_is_left_alone(mq: EchoMQ, seen: Seen) -> None:
+def test_trace_context_passed_in_meta_is_used_unchanged(mq: EchoMQ, seen: Seen) -> None:
     given = {"traceparent": f"00-{7:032x}-{8:016x}-01"}
     mq.job(name="work")(lambda: None).options(meta={"otel": given}).enqueue()
     burst(mq)
@@ -386,13 +390,13 @@ def test_a_context_that_the_sender_gives_is_left_alone(mq: EchoMQ, seen: Seen) -
 
 
 @pytest.mark.parametrize("sent", ["text", None, {"traceparent": 7, "baggage": [1]}, {"traceparent": "no"}])
-def test_a_context_that_cannot_be_read_costs_no_job(mq: EchoMQ, seen: Seen, sent: object) -> None:
+def test_malformed_trace_context_does_not_fail_the_job(mq: EchoMQ, seen: Seen, sent: object) -> None:
     job = mq.job(name="work")(lambda: 1).options(meta={"otel": sent}).enqueue()
     burst(mq)
     assert (job.state(), seen.one("process", "work").parent) == ("completed", None)
 
 
-def test_in_eager_mode_the_caller_keeps_its_span(mq: EchoMQ, seen: Seen) -> None:
+def test_eager_mode_restores_the_callers_current_span(mq: EchoMQ, seen: Seen) -> None:
     work = mq.job(name="work")(lambda: None)
     with mq.eager(), seen.span("request") as request:
         work.enqueue()
@@ -401,7 +405,7 @@ def test_in_eager_mode_the_caller_keeps_its_span(mq: EchoMQ, seen: Seen) -> None
     assert seen.spans("send", "work") == []
 
 
-def test_without_an_sdk_nothing_is_added_to_a_job(server: Server, queue: str) -> None:
+def test_no_trace_meta_is_added_to_jobs_without_an_sdk(server: Server, queue: str) -> None:
     with EchoMQ(server.url, default_queue=queue, middleware=[OpenTelemetry()]) as mq:
         job = mq.job(name="work")(lambda: 1).enqueue()
         assert "meta" not in envelope(mq, job)

@@ -15,7 +15,7 @@ from support.postgres import find_programs
 @pytest.mark.extra
 @pytest.mark.deadline(300)
 @pytest.mark.skipif(find_programs() is None, reason="PostgreSQL is not installed")
-def test_every_committed_job_runs_and_no_other_and_each_effect_happens_once() -> None:
+def test_under_faults_only_committed_jobs_run_and_each_effect_happens_once() -> None:
     words = (sys.executable, "-m", "support.outbox_chaos", "blocking", "--transactions", "120", "--seed", "1")
     done = subprocess.run(words, cwd=Path(__file__).parents[1], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

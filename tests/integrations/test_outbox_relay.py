@@ -75,7 +75,7 @@ def ledger(request, server, tmp_path, monkeypatch) -> Iterator[Ledger]:
     engine.dispose()
 
 
-def test_a_backlog_goes_out_oldest_first_under_an_english_collation(ledger: Ledger, monkeypatch) -> None:
+def test_backlog_is_sent_oldest_first_under_an_english_collation(ledger: Ledger, monkeypatch) -> None:
     monkeypatch.setattr(outbox_relay, "_IDS_PER_SORT", 2 * PAGE, raising=False)
     ids = Minter(1, iter(range(1_790_000_400_000, 1_800_000_000_000, 25_000)).__next__)
     sent = ledger.commit(*(ledger.book.options(id=ids.mint()).s(number) for number in range(32)), crashes=True)
@@ -91,7 +91,9 @@ def test_a_commit_first_sends_a_page_of_older_rows(ledger: Ledger) -> None:
 
 
 @pytest.mark.parametrize(("looked_at", "sent"), [(1_000, PAGE), (PAGE, 0)])
-def test_behind_more_it_leaves_only_its_ordered_rows_to_the_sweep(ledger: Ledger, looked_at, sent, monkeypatch) -> None:
+def test_commit_behind_a_long_backlog_leaves_only_ordered_rows_to_the_sweep(
+    ledger: Ledger, looked_at, sent, monkeypatch
+) -> None:
     monkeypatch.setattr(outbox_relay, "_IDS_PER_COMMIT", looked_at)
     ledger.commit(*range(PAGE + 1), crashes=True)
     ordered, unordered = ledger.commit(PAGE + 1, ledger.mail.s())
@@ -100,7 +102,7 @@ def test_behind_more_it_leaves_only_its_ordered_rows_to_the_sweep(ledger: Ledger
     assert ledger.drained() == list(range(PAGE + 2))
 
 
-def test_a_sweep_does_not_pass_a_row_that_is_committed_meanwhile(ledger: Ledger, monkeypatch) -> None:
+def test_sweep_does_not_skip_a_row_committed_while_it_runs(ledger: Ledger, monkeypatch) -> None:
     monkeypatch.setattr(outbox_relay, "_IDS_PER_SORT", PAGE, raising=False)
     late = [ledger.book.options(id=Minter(1, lambda: 1_790_000_400_000).mint()).s(PAGE), PAGE + 1]
     ledger.commit(*range(PAGE), crashes=True)
@@ -124,7 +126,7 @@ def test_rejected_rows_block_neither_a_sweep_nor_a_commit(ledger: Ledger, server
     assert (ledger.drained(), ledger.rows()) == (list(range(5)), 3 * PAGE + 1)
 
 
-def test_a_row_that_meets_a_full_server_holds_back_its_lane(ledger: Ledger, server) -> None:
+def test_row_refused_by_a_full_server_blocks_later_rows_of_its_lane(ledger: Ledger, server) -> None:
     ledger.commit(0, 1, 2, crashes=True)
     send, limits = ledger.outbox._rows.send, iter([0, 1])
     with server.client() as client:
@@ -143,7 +145,7 @@ def test_a_row_that_meets_a_full_server_holds_back_its_lane(ledger: Ledger, serv
         assert (ledger.outbox.flush(), ledger.drained()) == (2, [0, 1, 2])
 
 
-def test_flows_keep_their_place_and_run_once_while_several_processes_sweep(ledger: Ledger) -> None:
+def test_flows_stay_in_order_and_run_once_under_concurrent_sweeps(ledger: Ledger) -> None:
     ledger.commit(*(chain(ledger.book.s(n), ledger.mail.s()) if n % 3 else n for n in range(30)), crashes=True)
     with live_worker(ledger.mq), ThreadPoolExecutor() as threads:
         list(threads.map(lambda _: ledger.outbox.flush(), range(3)))
@@ -151,7 +153,7 @@ def test_flows_keep_their_place_and_run_once_while_several_processes_sweep(ledge
     assert (ledger.drained(), ledger.rows()) == (list(range(30)), 0)
 
 
-def test_a_second_sweep_finishes_a_flow_across_queues_before_it_goes_on(ledger: Ledger, monkeypatch) -> None:
+def test_concurrent_sweep_completes_a_cross_queue_flow_before_later_rows(ledger: Ledger, monkeypatch) -> None:
     ledger.commit(chain(ledger.book.options(result_ttl=0).s(0), ledger.mail.s()), 1, crashes=True)
     add_levels = flows._add_levels
 
@@ -165,7 +167,7 @@ def test_a_second_sweep_finishes_a_flow_across_queues_before_it_goes_on(ledger: 
     assert (ledger.outbox.flush(), ledger.drained()) == (2, [0, 1])
 
 
-def test_a_commit_without_ordered_rows_does_not_look_at_older_ones(ledger: Ledger) -> None:
+def test_commit_without_ordered_rows_does_not_query_older_rows(ledger: Ledger) -> None:
     ledger.commit(0, crashes=True)
     statements = []
     sa.event.listen(ledger.engine, "before_cursor_execute", lambda *given: statements.append(given[2].split()[0]))
@@ -173,7 +175,7 @@ def test_a_commit_without_ordered_rows_does_not_look_at_older_ones(ledger: Ledge
     assert statements == ["INSERT", "SELECT", "DELETE"]
 
 
-def test_a_commit_in_a_test_takes_no_older_rows(ledger: Ledger, server) -> None:
+def test_commit_in_testing_mode_sends_no_older_rows(ledger: Ledger, server) -> None:
     ledger.commit(0, crashes=True)
     with ledger.web.testing(server.url):
         assert (ledger.commit(1)[0].state(), ledger.rows()) == ("pending", 1)

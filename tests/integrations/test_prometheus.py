@@ -91,7 +91,7 @@ def test_no_counter_falls_when_jobs_are_retried_removed_or_drained(server: Serve
         assert before.items() <= scrape().items()
 
 
-def test_names_stay_text(server: Server) -> None:
+def test_special_characters_in_queue_and_job_names_are_escaped(server: Server) -> None:
     queue, name = 'a"b\\né', 'x"} 1\nechomq_up{a="\\'
     with EchoMQ(server.url) as mq:
         mq.run(jobs.enqueue(queue, mint(), b"{}"))
@@ -100,14 +100,14 @@ def test_names_stay_text(server: Server) -> None:
     assert (found["up",], found["failed_attempts_total", queue, name]) == (1, 4)
 
 
-def test_it_shows_only_the_queues_with_the_prefix_of_the_app(server: Server) -> None:
+def test_collector_reports_only_queues_with_the_apps_prefix(server: Server) -> None:
     with EchoMQ(server.url, prefix="shop") as mq:
         for queue in ("shop:mail", "blog:mail"):
             mq.run(jobs.enqueue(queue, mint(), b"{}"))
         assert {key[1] for key in scraper(mq)() if key[1:]} == {"shop:mail"}
 
 
-def test_it_covers_every_node_of_a_cluster(cluster: ClusterServers) -> None:
+def test_collector_covers_every_node_of_a_cluster(cluster: ClusterServers) -> None:
     queues = [f"q{n}" for n in range(12)]
     with EchoMQ(cluster.url) as mq:
         for queue in queues:
@@ -119,7 +119,7 @@ def test_it_covers_every_node_of_a_cluster(cluster: ClusterServers) -> None:
     }
 
 
-def test_without_a_server_it_says_only_that_and_logs_it_once(
+def test_unreachable_server_reports_only_up_0_and_logs_once(
     start_server: Callable[..., Server], caplog: pytest.LogCaptureFixture
 ) -> None:
     server = start_server()
@@ -136,7 +136,7 @@ def test_without_a_server_it_says_only_that_and_logs_it_once(
     assert [each.levelno for each in caplog.records if each.name == "echomq.prometheus"] == [logging.WARNING]
 
 
-def test_registering_asks_nothing_and_twice_is_refused(start_server: Callable[..., Server]) -> None:
+def test_registering_does_not_connect_and_registering_twice_raises(start_server: Callable[..., Server]) -> None:
     server, registry = start_server(), CollectorRegistry(auto_describe=True)
     registry.register(Collector(EchoMQ(server.url)))
     with pytest.raises(ValueError, match="echomq_up"):
@@ -146,7 +146,7 @@ def test_registering_asks_nothing_and_twice_is_refused(start_server: Callable[..
 
 
 @pytest.mark.leaves_unsound("keys of the wrong type")
-def test_a_queue_that_cannot_be_read_hides_no_other(server: Server, caplog: pytest.LogCaptureFixture) -> None:
+def test_unreadable_queue_does_not_hide_other_queues(server: Server, caplog: pytest.LogCaptureFixture) -> None:
     with EchoMQ(server.url) as mq, server.client() as raw:
         scrape = scraper(mq)
         raw.execute("SET", keys("broken").dead, "in the way")
@@ -158,17 +158,17 @@ def test_a_queue_that_cannot_be_read_hides_no_other(server: Server, caplog: pyte
     assert caplog.text.count("queue broken is left out") == 1
 
 
-def test_eager_mode_has_no_server_to_scrape(server: Server) -> None:
+def test_scrape_in_eager_mode_reports_up_0(server: Server) -> None:
     with EchoMQ(server.url) as mq, mq.eager():
         assert scraper(mq)() == DOWN
 
 
-def test_it_takes_an_app_and_does_not_quote_a_url() -> None:
+def test_collector_rejects_a_url_without_repeating_it_in_the_error() -> None:
     with pytest.raises(InvalidInputError, match=r"Collector\(EchoMQ\(url\)\), not a str$"):
         Collector("valkey://:secret@localhost")
 
 
-def test_demand_counts_due_work_without_a_worker_and_falls_to_zero(server: Server, queue: str) -> None:
+def test_demand_gauge_counts_due_and_active_jobs_and_is_zero_when_idle_or_paused(server: Server, queue: str) -> None:
     with EchoMQ(server.url, default_queue=queue) as mq:
         work, scrape = mq.job(name="work")(lambda: None), scraper(mq)
         work.after(hours=1).enqueue()

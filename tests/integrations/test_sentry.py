@@ -207,7 +207,7 @@ def event_of(events: Events, name: str) -> dict[str, Any]:
     return event
 
 
-def test_no_retry_snooze_cancel_or_parent_is_reported_and_no_death_twice(events: Events) -> None:
+def test_each_dead_job_is_reported_once_but_no_retry_snooze_cancel_or_parent(events: Events) -> None:
     assert Counter(map(name_of, events)) == dict.fromkeys([*RAISED, *DECIDED_BY_THE_WORKER, "logs"], 1) | {None: 2}
 
 
@@ -222,7 +222,7 @@ def test_the_last_exception_is_reported_as_unhandled(events: Events, name: str) 
 
 
 @pytest.mark.parametrize("name", ["plain", "awaited", "in_process"])
-def test_each_run_has_a_scope_of_its_own(events: Events, name: str) -> None:
+def test_each_run_has_an_isolated_sentry_scope(events: Events, name: str) -> None:
     event = event_of(events, name)
     assert [tag for tag in event["tags"] if tag.startswith("set by")] == [f"set by {name}"]
     assert [each["message"] for each in event["breadcrumbs"]["values"]] == [f"in {name} 2"]
@@ -232,18 +232,18 @@ def test_each_run_has_a_scope_of_its_own(events: Events, name: str) -> None:
     assert traces.count(event["contexts"]["trace"]["trace_id"]) == 1
 
 
-def test_a_first_attempt_says_how_long_it_waited(events: Events) -> None:
+def test_first_attempt_event_includes_wait_ms(events: Events) -> None:
     assert event_of(events, "not_retried")["contexts"]["echomq"]["wait_ms"] >= 1
 
 
 @pytest.mark.parametrize("name", DECIDED_BY_THE_WORKER)
-def test_a_death_without_a_traceback_is_a_message(events: Events, name: str) -> None:
+def test_dead_job_without_a_traceback_is_reported_as_a_message(events: Events, name: str) -> None:
     event, error = event_of(events, name), DECIDED_BY_THE_WORKER[name]
     assert event["message"].startswith(f"{name} is dead: {error}")
     assert (event["level"], event["fingerprint"]) == ("error", ["echomq", name, error.partition(":")[0]])
 
 
-def test_so_is_the_death_of_a_job_that_crashes_or_cannot_be_read(events: Events) -> None:
+def test_crashed_or_unreadable_job_is_reported_as_a_message(events: Events) -> None:
     unreadable, stalled = sorted(each["message"] for each in events if name_of(each) is None)
     assert " of default is dead: " in unreadable
     assert stalled.startswith("queue default: 1 stalled job is dead: JOB")
@@ -286,6 +286,6 @@ Worker(mq, burst=True).run()
 
 
 @pytest.mark.slow
-def test_what_a_batch_function_sets_does_not_reach_other_jobs(start_server) -> None:
+def test_scope_data_set_by_a_batch_function_does_not_leak_to_other_jobs(start_server) -> None:
     done = python("-c", BATCHES, ECHOMQ_URL=start_server().url)
     assert done.stdout.splitlines() == ["other None"] * 2, done.stderr

@@ -130,7 +130,7 @@ def reported(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 
 @pytest.mark.slow
-def test_one_failure_is_one_event_in_its_trace(reported: Reported) -> None:
+def test_each_task_failure_is_one_sentry_event_in_the_senders_trace(reported: Reported) -> None:
     assert Counter(map(name_of, reported.events)) == dict.fromkeys((*IN_TRACE, *TIMED_OUT), 1)
     for name in RAISED:
         mechanism = reported.of(name)["exception"]["values"][-1]["mechanism"]

@@ -125,7 +125,7 @@ async def async_engine(url: str) -> AsyncGenerator[AsyncEngine]:
 # Sending
 
 
-def test_only_what_commits_is_sent_and_not_before(shop: Shop, queue: str) -> None:
+def test_jobs_are_sent_only_after_their_transaction_commits(shop: Shop, queue: str) -> None:
     with Session(shop.engine) as session:
 
         def add(to: str) -> Job[str]:
@@ -152,7 +152,7 @@ def test_only_what_commits_is_sent_and_not_before(shop: Shop, queue: str) -> Non
     assert first.get(0) == "first"
 
 
-async def test_awaited_only_what_commits_is_sent(mq: EchoMQ, url: str) -> None:
+async def test_async_session_sends_only_committed_jobs(mq: EchoMQ, url: str) -> None:
     async with async_engine(url) as engine, mq:
         shop = Shop(mq, engine)
         outbox = shop.outbox
@@ -179,7 +179,7 @@ async def test_awaited_only_what_commits_is_sent(mq: EchoMQ, url: str) -> None:
             outbox.flush()
 
 
-async def test_a_session_may_be_of_the_other_kind_than_the_engine(lite: Shop) -> None:
+async def test_async_session_works_with_an_outbox_on_a_sync_engine(lite: Shop) -> None:
     async with async_engine(str(lite.engine.url)) as engine, lite.mq, AsyncSession(engine) as session:
         job = await lite.outbox.aadd(session, lite.mail.s("ada"))
         with pytest.raises(InvalidInputError, match=r"await aadd\(...\)"):
@@ -188,7 +188,7 @@ async def test_a_session_may_be_of_the_other_kind_than_the_engine(lite: Shop) ->
         assert (await job.astate(), await lite.outbox.aflush()) == (State.PENDING, 0)
 
 
-def test_a_scoped_session_will_do_and_a_flush_may_add(lite: Shop) -> None:
+def test_add_works_with_a_scoped_session_and_during_an_orm_flush(lite: Shop) -> None:
     class Base(sa.orm.DeclarativeBase): ...
 
     class Order(Base):
@@ -237,12 +237,12 @@ def test_a_flow_is_added_once_however_often_its_row_is_sent(lite: Shop) -> None:
     assert (job.get(10), lite.ran) == ("last", ["a"] * 4 + ["last"])
 
 
-def test_a_send_that_a_key_absorbs_stays_absent(lite: Shop) -> None:
+def test_deduplicated_job_stays_absent_and_its_row_is_deleted(lite: Shop) -> None:
     first, second = lite.commit(*[lite.mail.options(dedup="k").s("a")] * 2)
     assert (first.state(), second.state(), lite.rows()) == ("pending", "absent", set())
 
 
-def test_what_cannot_be_added_is_refused_at_once(lite: Shop) -> None:
+def test_invalid_calls_keys_and_sessions_raise_invalid_input_error(lite: Shop) -> None:
     other = EchoMQ("valkey://127.0.0.1").job(name="other")(lambda: None)
     wrong = {
         "flows that end with one job; not Group": chain(lite.mail.s("a"), group(lite.mail.s("b"), lite.mail.s("c"))),
@@ -293,7 +293,7 @@ def test_a_send_whose_reply_is_lost_is_repeated(server: Server, tmp_path: Path) 
         assert (ahead(mq, "default"), shop.rows()) == ((2, 0), set())
 
 
-def test_a_row_that_outlives_its_job_makes_no_second_one(lite: Shop) -> None:
+def test_row_sent_again_after_its_job_finished_creates_no_duplicate(lite: Shop) -> None:
     lite.leave_behind(lite.mail.options(result_ttl=0).s("ada"))
     lite.sql("create table backup as select * from echomq_outbox")
     burst(lite.mq)
@@ -350,7 +350,7 @@ def warned(caplog: pytest.LogCaptureFixture, *words: str) -> bool:
     return len(said) == len(words) and all(word in line for word, line in zip(words, said, strict=True))
 
 
-def test_a_job_goes_into_the_transaction_of_the_bind_for_the_outboxs_database(
+def test_add_uses_the_session_bind_for_the_outbox_database(
     lite: Shop, engines: Callable[..., sa.Engine], tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     other = engines(f"sqlite:///{tmp_path}/other")
@@ -376,7 +376,7 @@ def test_a_job_goes_into_the_transaction_of_the_bind_for_the_outboxs_database(
     assert warned(caplog)
 
 
-def test_binds_that_leave_a_doubt_work_as_they_are_and_are_named(
+def test_ambiguous_session_binds_still_work_but_log_warnings(
     lite: Shop, engines: Callable[..., sa.Engine], tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     other, second = engines(f"sqlite:///{tmp_path}/other"), engines(lite.engine.url)
@@ -413,7 +413,7 @@ def in_schema(name: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("home", [None, "jobs"])
-def test_under_a_tenants_map_jobs_go_where_workers_look_and_keys_stay(
+def test_tenant_schema_map_applies_to_once_keys_but_not_to_outbox_rows(
     tenants: Shop, home: str | None, caplog: pytest.LogCaptureFixture
 ) -> None:
     engine, acme = tenants.engine, tenants.engine.execution_options(**in_schema("acme"))
@@ -433,7 +433,7 @@ def test_under_a_tenants_map_jobs_go_where_workers_look_and_keys_stay(
     assert warned(caplog)
 
 
-def test_where_only_the_tenant_has_the_table_the_sender_sends_and_warns(
+def test_outbox_table_only_in_the_tenant_schema_sends_with_a_warning(
     tenants: Shop, caplog: pytest.LogCaptureFixture
 ) -> None:
     metadata.create_all(tenants.engine.execution_options(**in_schema("acme")))
@@ -446,7 +446,7 @@ def test_where_only_the_tenant_has_the_table_the_sender_sends_and_warns(
 
 
 @pytest.mark.parametrize("command", ["set local", "set"])
-def test_a_search_path_is_named_if_it_leads_to_another_table(
+def test_search_path_that_shadows_the_outbox_table_logs_one_warning(
     mq: EchoMQ, postgres: Database, command: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     def add(outbox: Outbox) -> State:
@@ -468,7 +468,7 @@ def test_a_search_path_is_named_if_it_leads_to_another_table(
 # Transactions that are not what they seem
 
 
-def test_autocommit_is_named_wherever_it_is_set(
+def test_autocommit_session_logs_a_warning_however_it_is_configured(
     shop: Shop, url: str, engines: Callable[..., sa.Engine], caplog: pytest.LogCaptureFixture
 ) -> None:
     for engine in (
@@ -491,7 +491,7 @@ def test_autocommit_is_named_wherever_it_is_set(
 
 @pytest.mark.parametrize("method", ["add", "once"])
 @pytest.mark.parametrize("begins", [True, False])
-def test_a_savepoint_that_commits_on_sqlite_is_named(
+def test_sqlite_savepoint_without_an_explicit_begin_logs_a_warning(
     lite: Shop, method: str, begins: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     if begins:  # as in the manual
@@ -519,7 +519,7 @@ def test_a_commit_that_fails_sends_nothing(mq: EchoMQ, tmp_path: Path, pool: typ
 
 
 @pytest.mark.parametrize("pool", [sa.StaticPool, sa.SingletonThreadPool])
-def test_a_flush_keeps_off_a_connection_that_has_an_open_transaction(
+def test_flush_skips_a_shared_connection_with_an_open_transaction(
     mq: EchoMQ, pool: type[sa.Pool], caplog: pytest.LogCaptureFixture
 ) -> None:
     with opened(mq, "sqlite://", poolclass=pool) as shop, Session(shop.engine) as session:
@@ -532,7 +532,7 @@ def test_a_flush_keeps_off_a_connection_that_has_an_open_transaction(
         assert (shop.outbox.flush(), warned(caplog, pool.__name__)) == (1, True)
 
 
-def test_a_flush_reads_nothing_uncommitted(mq: EchoMQ, tmp_path: Path) -> None:
+def test_flush_does_not_read_uncommitted_rows(mq: EchoMQ, tmp_path: Path) -> None:
     url = f"sqlite:///file:{tmp_path}/db?cache=shared&uri=true"
     with opened(mq, url, pool_size=2, isolation_level="READ UNCOMMITTED") as shop, Session(shop.engine) as session:
         job = shop.outbox.add(session, shop.mail.s("ada"))
@@ -542,7 +542,9 @@ def test_a_flush_reads_nothing_uncommitted(mq: EchoMQ, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("level", ["REPEATABLE READ", "SERIALIZABLE"])
-def test_two_may_delete_one_row_at_any_isolation_level(mq: EchoMQ, postgres: Database, level: str) -> None:
+def test_flush_tolerates_a_concurrent_delete_at_strict_isolation_levels(
+    mq: EchoMQ, postgres: Database, level: str
+) -> None:
     with opened(mq, postgres.url, pool_size=2, isolation_level=level) as shop, ThreadPoolExecutor() as threads:
         shop.leave_behind(shop.mail.s("ada"))
         with shop.engine.begin() as another:
@@ -567,7 +569,7 @@ def test_in_eager_mode_the_commit_runs_the_job_and_raises_its_error(lite: Shop) 
     assert lite.rows() == set()
 
 
-def test_a_test_sends_only_to_its_own_queues(lite: Shop, server: Server, queue: str) -> None:
+def test_testing_mode_sends_outbox_jobs_only_to_the_test_queues(lite: Shop, server: Server, queue: str) -> None:
     lite.leave_behind(lite.mail.s("before"))
     with lite.mq.testing(server.url):
         lite.commit(lite.mail.s("ada"))
@@ -580,7 +582,7 @@ def test_a_test_sends_only_to_its_own_queues(lite: Shop, server: Server, queue: 
 # Once
 
 
-def test_once_is_true_until_it_commits_and_again_when_it_is_forgotten(shop: Shop) -> None:
+def test_once_returns_false_for_a_committed_key_until_it_is_forgotten(shop: Shop) -> None:
     key = "paid:'ü' %s :a " + "😀" * 185
     with Session(shop.engine) as session:
         assert shop.outbox.once(session, key)
@@ -595,7 +597,7 @@ def test_once_is_true_until_it_commits_and_again_when_it_is_forgotten(shop: Shop
 
 
 @pytest.mark.parametrize("commits", [True, False])
-def test_a_second_run_waits_for_the_first(mq: EchoMQ, postgres: Database, commits: bool) -> None:
+def test_concurrent_once_waits_for_the_first_transaction(mq: EchoMQ, postgres: Database, commits: bool) -> None:
     with opened(mq, postgres.url, pool_size=2) as shop, ThreadPoolExecutor() as threads:  # noqa: SIM117
         with Session(shop.engine) as second, Session(shop.engine) as first:
             assert shop.outbox.once(first, "paid")
@@ -608,7 +610,7 @@ def test_a_second_run_waits_for_the_first(mq: EchoMQ, postgres: Database, commit
 # Setting up
 
 
-def test_many_may_create_the_tables_at_once(mq: EchoMQ, url: str) -> None:
+def test_create_tables_is_safe_to_call_concurrently(mq: EchoMQ, url: str) -> None:
     engine = sa.create_engine(url)
     with ThreadPoolExecutor(4) as threads:
         list(threads.map(Outbox.create_tables, [Outbox(mq, engine)] * 4))
@@ -620,7 +622,7 @@ def test_many_may_create_the_tables_at_once(mq: EchoMQ, url: str) -> None:
 
 
 @pytest.mark.slow
-def test_it_loads_no_runtime_and_names_its_extra() -> None:
+def test_outbox_import_names_missing_sqlalchemy_and_loads_no_runtime() -> None:
     program = """
 import sys
 sys.modules["sqlalchemy"] = None

@@ -51,7 +51,9 @@ def basedpyright(files: list[Path]) -> dict[Place, str]:
 
 
 @pytest.mark.parametrize("check", [mypy, pytest.param(basedpyright, marks=pytest.mark.slow)])
-def test_right_uses_pass_and_every_wrong_one_is_rejected(check: Callable[[list[Path]], dict[Place, str]]) -> None:
+def test_type_checkers_accept_valid_uses_and_reject_every_invalid_one(
+    check: Callable[[list[Path]], dict[Place, str]],
+) -> None:
     files = [*HERE.glob("right*.py"), *HERE.glob("wrong*.py")]
     lines = {(file.name, n): line for file in files for n, line in enumerate(file.read_text().splitlines(), 1)}
     wrong = {place for place, line in lines.items() if line.endswith("# wrong")}

@@ -141,7 +141,7 @@ def lapse(shop: Any, n: int = 3, *, ago_ms: int = 14_000) -> None:
     ],
 )
 @pytest.mark.usefixtures("stopped_clock")
-def test_a_worker_that_is_silent_for_longer_than_its_lease_is_not_alive(
+def test_worker_counts_as_alive_only_while_its_heartbeat_is_recent(
     about: dict[str, int], alive: bool, run_cli: Any, shop: Any
 ) -> None:
     shop.put()

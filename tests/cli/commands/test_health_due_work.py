@@ -99,7 +99,7 @@ def test_full_server_without_queues_makes_health_exit_5(run_cli: Any, start_serv
         page(mq, "The server is full.", "/server")
 
 
-def test_a_full_primary_counts_only_for_its_own_queues(cluster: Any) -> None:
+def test_full_primary_marks_only_its_queues_as_server_full(cluster: Any) -> None:
     full, other = cluster.primaries[:2]
     with EchoMQ(cluster.url, queues=(names := [cluster.queue_on(full), cluster.queue_on(other)])) as mq:
         for name in names:

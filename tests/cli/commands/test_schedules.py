@@ -46,7 +46,7 @@ def test_schedules_are_listed_in_order_of_next_run(run_cli: Any, shop: Any, dige
     assert len(run_cli("schedules", shop.queue, "--limit", "1", "--json").json["repeats"]) == 1
 
 
-def test_templates_are_shown_only_when_asked_for(run_cli: Any, shop: Any, digest: int) -> None:
+def test_schedule_arguments_are_shown_only_with_the_payload_flag(run_cli: Any, shop: Any, digest: int) -> None:
     assert "secret@" not in run_cli("schedules", shop.queue).out + run_cli("schedules", shop.queue, "--json").out
     assert "secret@" in run_cli("schedules", shop.queue, "--payload").out
     assert run_cli("schedules", shop.queue, "--payload", "--json").json["repeats"][0]["payload"] == TEMPLATE
@@ -62,7 +62,7 @@ def test_now_flag_enqueues_an_extra_run_and_keeps_the_next_run(run_cli: Any, sho
     assert int(shop.raw.execute("ZSCORE", shop.keys.repeat, "digest")) == digest
 
 
-def test_a_cancelled_schedule_is_gone(run_cli: Any, shop: Any, digest: int) -> None:
+def test_cancel_deletes_the_schedule(run_cli: Any, shop: Any, digest: int) -> None:
     assert run_cli("schedules", shop.queue, "digest", "--cancel").code == 0
     assert shop.raw.execute("EXISTS", shop.keys.repeat, shop.keys.repeat_record("digest")) == 0
     shop.put()
@@ -215,7 +215,7 @@ def sales(cli_server: Server, shop: Any) -> tuple[str, ...]:
     return "schedules", shop.queue, "sales", "--backfill"
 
 
-def test_a_backfill_reads_its_times_in_the_zone_of_the_schedule(run_cli: Any, shop: Any, sales: Any) -> None:
+def test_backfill_parses_its_times_in_the_schedules_time_zone(run_cli: Any, shop: Any, sales: Any) -> None:
     reply = run_cli(*sales, "2025-03-01", "2025-03-03", "--json").json
     assert (reply["action"], reply["lane"], reply["added"]) == ("backfill", "backfill:sales", 2)
     slots = [json.loads(shop.row(each["job"])["payload"])["slot_ms"] for each in reply["jobs"]]

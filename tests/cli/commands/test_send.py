@@ -136,7 +136,7 @@ def test_resuming_an_after_end_schedule_reports_its_next_run(send: Any, run_cli:
     assert run_cli("schedules", shop.queue, "n", "--resume", "--json").json["next_run_ms"] == sent["next_run_ms"]
 
 
-def test_send_applies_lane_by_lane_limit_and_lane_rate(send: Any) -> None:
+def test_sent_job_gets_the_lane_and_lane_limits_of_its_definition(send: Any) -> None:
     mq = sys.modules["sending"].mq
 
     @mq.job(name="sync", lane="crm", lane_by="shop", lane_limit=2, lane_rate="10/s")

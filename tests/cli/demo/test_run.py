@@ -227,7 +227,7 @@ def test_server_that_cannot_start_exits_1_without_a_traceback(files: Path) -> No
 
 
 @pytest.mark.usefixtures("quick_demo")
-def test_the_servers_own_folder_is_not_hashed(run_cli: Any, files: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_demo_skips_the_embedded_servers_folder(run_cli: Any, files: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     own = files / ".echomq"
     monkeypatch.setenv("ECHOMQ_HOME", str(own))
     try:

@@ -57,13 +57,13 @@ class Dashboard(InTransaction):
         super().setUp()
         self.enterContext(patient_pages())
 
-    def test_it_takes_staff_with_a_permission(self):
+    def test_dashboard_requires_a_staff_user_with_a_permission(self):
         for client, status in [(Client(), 302), (visitor("view", "change", staff=False), 302), (visitor(), 403)]:
             assert {client.get(HOME + page).status_code for page in ("", "jobs", "static/dash.css")} == {status}
             assert not pauses(client)
             assert HOME not in client.get("/admin/").text
 
-    def test_view_reads(self):
+    def test_view_permission_allows_reading_but_not_actions(self):
         reader, job = visitor("view"), tasks.query.enqueue()
         assert HOME in reader.get("/admin/").text
         assert job.id in reader.get(f"{HOME}job", {"queue": job.queue, "id": job.id}).text
@@ -72,12 +72,12 @@ class Dashboard(InTransaction):
         assert {reader.get(link).status_code for link in links} == {200}
         assert not pauses(reader)
 
-    def test_change_acts_but_not_for_another_site(self):
+    def test_change_permission_allows_actions_but_not_cross_site_posts(self):
         writer = visitor("change")
         assert not pauses(writer, "cross-site")
         assert pauses(writer)
 
-    def test_a_queue_and_a_schedule_have_their_pages(self):
+    def test_queue_and_schedule_pages_offer_actions_only_with_change_permission(self):
         tasks.query.cron("0 3 * * *", name="nightly").register()
         reader, writer = visitor("view"), visitor("change")
         for page in ("queue-info", "schedule-info?name=nightly"):
@@ -89,7 +89,7 @@ class Dashboard(InTransaction):
             )
             assert mq.queue("default").info().ceiling == ceiling
 
-    def test_the_log_names_a_user_by_the_field_that_they_log_in_with(self):
+    def test_action_log_identifies_the_user_by_username_field(self):
         writer = visitor("change")
         User.objects.update(email="ada@example.org")
         with mock.patch.object(User, "USERNAME_FIELD", "email"), self.assertLogs("echomq.dashboard") as logged:
@@ -101,7 +101,7 @@ class Dashboard(InTransaction):
         for page in ("", "failures"):
             assert '"/admin/">Back to the admin<' in reader.get(HOME + page).text
 
-    def test_a_mask_hides_arguments_and_a_wrong_one_hides_the_dashboard(self):
+    def test_mask_hides_arguments_and_an_invalid_mask_raises_improperly_configured(self):
         reader = visitor("view")
         with self.captureOnCommitCallbacks(execute=True):
             job = tasks.echo.enqueue("4242 4242")
@@ -118,14 +118,14 @@ class Dashboard(InTransaction):
             with masked_by(mask):
                 assert [each.id for each in checks.run_checks(tags=["echomq"])] == ["echomq.E002"]
 
-    def test_links_follow_the_sites_prefix(self):
+    def test_links_include_the_script_name_prefix(self):
         assert f'"/shop{HOME}static/dash.css' in visitor("view").get(f"{HOME}jobs", SCRIPT_NAME="/shop").text
 
-    async def test_under_asgi(self):
+    async def test_dashboard_handles_non_ascii_queries_under_asgi(self):
         await self.async_client.aforce_login(await User.objects.acreate(is_staff=True, is_superuser=True))
         assert "größe" in (await self.async_client.get(f"{HOME}jobs", {"name": "größe"})).text
 
-    def test_its_model_is_in_no_commands_way(self):
+    def test_dashboard_model_does_not_break_makemigrations_or_dumpdata(self):
         call_command("makemigrations", "echomq", check=True, dry_run=True, verbosity=0)
         for everything in (False, True):
             call_command("dumpdata", "echomq.Dashboard", all=everything, stdout=(out := io.StringIO()))

@@ -100,12 +100,12 @@ class OnServer:
         self.enterContext(app.testing(os.environ["SERVER"]))
         seen.clear()
 
-    def test_an_error_after_a_save_loses_no_row(self):
+    def test_error_after_a_cursor_save_in_an_atomic_block_loses_no_row(self):
         fails_after_a_save.enqueue()
         app.drain_blocking(retries=True, concurrency=1)
         assert names() == "1234"
 
-    def test_a_step_that_is_rolled_back_is_named(self):
+    def test_step_in_a_rolled_back_transaction_logs_a_warning(self):
         with self.assertLogs("echomq", logging.WARNING) as logs:
             fails_after_a_step.enqueue(True)
             fails_after_a_step.enqueue(False)
@@ -118,19 +118,19 @@ class Uncommitted(OnServer, InTransaction):
 
 
 class Committed(OnServer, Committing):
-    def test_a_cursor_is_stored_once_after_the_on_commit_work_that_it_covers(self):
+    def test_cursor_is_stored_once_after_the_on_commit_hooks_have_run(self):
         sends_on_commit.enqueue()
         with self.assertLogs("echomq", logging.WARNING) as logs:
             app.drain_blocking(retries=True, raise_errors=True)
         assert seen == [*((row, "") for row in (1, 2, 1, 2, 3, 4)), "4"]
         assert "rolled back" not in "".join(logs.output)
 
-    def test_savepoints(self):
+    def test_cursor_save_in_a_rolled_back_savepoint_is_discarded(self):
         with_savepoints.enqueue()
         app.drain_blocking(raise_errors=True)
         assert seen == [(2, ""), ("first hook", 2), (2, "2")]
 
-    def test_a_stop_waits_for_the_next_place_outside(self):
+    def test_worker_stop_interrupts_a_job_only_outside_atomic_blocks(self):
         job = stopped.enqueue()
         seen.append(Worker(app))
         seen[0].run()
@@ -138,7 +138,7 @@ class Committed(OnServer, Committing):
 
 
 class Eager(InTransaction):
-    def test_an_error_after_a_save_loses_no_row(self):
+    def test_error_after_a_cursor_save_in_an_atomic_block_loses_no_row(self):
         with app.eager(raise_errors=True):
             fails_after_a_save.enqueue()
         assert names() == "1234"

@@ -47,11 +47,11 @@ def sent_by_another_program(name):
 
 
 class Results(Committing):
-    def test_the_face(self):
+    def test_echomq_django_exports_only_backend_drain_and_mq(self):
         assert echomq.django.__all__ == ["Backend", "drain", "mq"]
         assert not hasattr(echomq.django, "misspelt")
 
-    def test_a_result_from_the_send_to_the_end(self):
+    def test_task_result_goes_from_ready_to_successful_with_value_and_times(self):
         result = tasks.echo.enqueue("no int", more={1: (mark_safe("a"), b"b")})
         assert (result.status, result.attempts, result.started_at) == ("READY", 0, None)
         assert result.kwargs == {"more": {"1": ["a", "b"]}}
@@ -62,18 +62,18 @@ class Results(Committing):
         assert found.enqueued_at <= found.started_at == found.last_attempted_at <= found.finished_at
         assert [bool(each) for each in found.worker_ids] == [True]
 
-    def test_a_running_task(self):
+    def test_running_task_sees_its_own_status_as_running(self):
         result = tasks.looks_at_itself.enqueue()
         drain(raise_errors=True)
         assert refreshed(result).return_value == [["RUNNING", 1]] * 2
 
-    def test_arguments_are_checked_at_the_send(self):
+    def test_invalid_arguments_raise_type_error_at_enqueue(self):
         for args, text in [((), "tag"), ((1, 2, 3), "too many"), ((timezone.now(),), "Unsupported type")]:
             with pytest.raises(TypeError, match=text), transaction.atomic():
                 tasks.echo.enqueue(*args)
         assert mq.enqueued() == []
 
-    def test_a_decorator_may_change_the_parameters(self):
+    def test_decorated_task_may_have_different_parameters(self):
         result = tasks.greet.enqueue()
         drain(raise_errors=True)
         assert refreshed(result).return_value == "Ada"
@@ -91,7 +91,7 @@ class Results(Committing):
             result = tasks.echo.enqueue(monday, more={monday: [monday]})
         assert (result.args, result.kwargs) == (["Montag"], {"more": {"Montag": ["Montag"]}})
 
-    def test_a_task_is_described_as_it_was_sent(self):
+    def test_result_task_keeps_the_priority_queue_and_run_after_it_was_sent_with(self):
         past = timezone.now() - timedelta(seconds=1, microseconds=1)
         for declared in (tasks.describes_itself, tasks.describes_itself_elsewhere):
             for choices in (
@@ -106,13 +106,13 @@ class Results(Committing):
                 drain(raise_errors=True)
                 assert tasks.ran.pop() == sent.get_result(result.id).task == sent
 
-    def test_run_after_may_be_a_timedelta_and_nothing_else(self):
+    def test_run_after_accepts_a_timedelta_but_not_a_number(self):
         tasks.echo.using(run_after=timedelta(hours=1)).enqueue(1)
         mq.assert_enqueued(tasks.echo, at=timezone.now() + timedelta(hours=1), within=300)
         with pytest.raises(exceptions.TaskException, match="datetime or a timedelta, not 60"):
             tasks.echo.using(run_after=60)
 
-    def test_tracebacks_read_as_python_prints_them(self):
+    def test_error_tracebacks_use_pythons_standard_format(self):
         quoting = 'it said:\nTraceback (most recent call last):\n  File "a.py", line 1\nKeyError: 1'
         for send, end in [
             (tasks.fails.enqueue, "\njson.decoder.JSONDecodeError: Expecting property name enclosed in double quotes"),
@@ -137,14 +137,14 @@ class Results(Committing):
         assert [refreshed(each).status for each in results] == ["FAILED"] * 2
         assert "ValueError: Out of range float values" in results[0].errors[0].traceback
 
-    def test_a_task_is_not_retried_because_of_its_return_value(self):
+    def test_unserializable_return_value_fails_the_task_without_retries(self):
         for kind in ("nan", "surrogate", "object"):
             result = tasks.returns_no_valid_json_with_retries.enqueue(kind)
             drain()
             assert (refreshed(result).status, result.attempts) == ("FAILED", 1)
             assert "return value cannot be stored" in result.errors[0].traceback
 
-    def test_enqueue_can_be_a_step(self):
+    def test_enqueue_as_a_step_sends_the_task_only_once(self):
         for sender, steps in ((tasks.sends_as_steps, 2), (tasks.asends_as_a_step, 1)):
             tasks.ran.clear()
             sender.enqueue()
@@ -156,7 +156,7 @@ class Results(Committing):
             assert tasks.ran[0].task == tasks.echo.get_result(tasks.ran[0].id).task
             assert refreshed(tasks.ran[-steps]).return_value == [tasks.ran[steps], tasks.ran[0].kwargs.get("more")]
 
-    def test_priority_and_queue(self):
+    def test_using_sets_the_priority_and_queue_of_a_task(self):
         low = tasks.echo.using(priority=-5).enqueue("low")
         tasks.echo.enqueue("plain")
         tasks.echo.using(priority=9).enqueue("high")
@@ -167,7 +167,7 @@ class Results(Committing):
         found = tasks.of_the_backport.get_result(moved.id).task
         assert (found.priority, found.queue_name) == (0, "idle")
 
-    def test_run_after(self):
+    def test_run_after_delays_the_task_until_that_time(self):
         when = timezone.now() + timedelta(hours=1)
         result = tasks.echo.using(run_after=when).enqueue(1)
         mq.assert_enqueued(tasks.echo, 1, at=when)
@@ -179,13 +179,13 @@ class Results(Committing):
         assert refreshed(result).status == "SUCCESSFUL"
 
     @override_settings(USE_TZ=False)
-    def test_without_time_zones_times_are_local(self):
+    def test_times_are_local_when_use_tz_is_false(self):
         when = timezone.now() + timedelta(hours=1)
         result = tasks.echo.using(run_after=when).enqueue(1)
         mq.assert_enqueued(tasks.echo, at=datetime.fromisoformat(f"{when}+09:00"))
         assert abs(refreshed(result).enqueued_at - timezone.now()) < timedelta(minutes=5)
 
-    def test_one_attempt_unless_more_are_asked_for(self):
+    def test_failed_task_is_not_retried_by_default(self):
         result, unstorable = tasks.fails.enqueue(), tasks.returns_no_json.enqueue()
         drain(retries=True)
         (error,) = refreshed(result).errors
@@ -194,7 +194,7 @@ class Results(Committing):
         assert result.finished_at is not None
         assert [each.exception_class for each in refreshed(unstorable).errors] == [TypeError]
 
-    def test_between_attempts_it_is_ready(self):
+    def test_task_status_is_ready_between_attempts(self):
         results = [tasks.retried.enqueue(2), tasks.aretried.enqueue(2)]
         drain()
         assert [(refreshed(each).status, each.attempts, len(each.errors)) for each in results] == [("READY", 1, 1)] * 2
@@ -212,12 +212,12 @@ class Results(Committing):
         drain(raise_errors=True)
         assert (refreshed(result).status, result.attempts) == ("SUCCESSFUL", 1)
 
-    def test_attempts_count_beyond_those_that_are_kept(self):
+    def test_attempt_count_includes_attempts_dropped_from_the_history(self):
         result = tasks.retried.enqueue(23)
         drain(retries=True)
         assert refreshed(result).return_value[0] == result.attempts == 23
 
-    def test_a_death_without_an_exception_is_a_failure(self):
+    def test_cancelled_or_expired_task_is_reported_as_failed(self):
         cancelled = tasks.echo.enqueue(1)
         mq.cancel(cancelled.id)
         assert (refreshed(cancelled).status, cancelled.attempts) == ("FAILED", 0)
@@ -227,7 +227,7 @@ class Results(Committing):
         drain()
         assert [each.exception_class for each in tasks.echo.get_result(expired.id).errors] == [JobFailed]
 
-    def test_a_cancellation_between_attempts_is_a_further_error(self):
+    def test_cancel_between_attempts_appends_a_job_cancelled_error(self):
         result = tasks.retried.enqueue(2)
         drain()
         assert "in _on_attempt" in refreshed(result).errors[0].traceback
@@ -235,12 +235,12 @@ class Results(Committing):
         assert [each.exception_class for each in refreshed(result).errors] == [KeyError, JobCancelled]
         assert (result.status, result.attempts) == ("FAILED", 1)
 
-    def test_what_is_no_result(self):
+    def test_get_result_of_an_unknown_or_non_task_id_raises_does_not_exist(self):
         for unknown in (mint(), "123", "", None, tasks.query.enqueue().id):
             with pytest.raises(exceptions.TaskResultDoesNotExist):
                 tasks.echo.get_result(unknown)
 
-    def test_awaited(self):
+    def test_aenqueue_and_aget_result_work_and_detect_a_task_mismatch(self):
         async def send_and_read():
             result = await tasks.echo.aenqueue(1)
             with pytest.raises(exceptions.TaskResultMismatch):
@@ -249,7 +249,7 @@ class Results(Committing):
 
         assert asyncio.run(send_and_read()).args == [1]
 
-    def test_eager(self):
+    def test_eager_mode_runs_tasks_inline_with_results_and_signals(self):
         with mq.eager():
             assert refreshed(tasks.echo.enqueue(1)).return_value == [1, None]
             heard, failed = self.heard(), tasks.fails.enqueue()
@@ -266,7 +266,7 @@ class Results(Committing):
         with mq.eager():
             assert [asyncio.run(view()).return_value, async_to_sync(view)().return_value] == [0, 0]
 
-    def test_a_test_may_turn_eager_mode_on(self):
+    def test_override_settings_can_turn_on_eager_mode(self):
         with with_options(eager=True):
             assert tasks.echo.enqueue(1).return_value == [1, None]
         assert (tasks.echo.enqueue(2).status, len(mq.enqueued())) == ("READY", 1)
@@ -274,14 +274,14 @@ class Results(Committing):
 
 class Surroundings(Committing):
     @override_settings(FORCE_SCRIPT_NAME="/shop")
-    def test_links_have_the_script_prefix(self):
+    def test_urls_built_in_tasks_include_force_script_name(self):
         results = [tasks.surroundings.enqueue(), tasks.asurroundings.enqueue()]
         drain(raise_errors=True)
         assert [refreshed(each).return_value for each in results] == ["/shop/admin/"] * 2
         with mq.eager():
             assert tasks.asurroundings.enqueue().return_value == "/shop/admin/"
 
-    def test_cache_clients_last_from_job_to_job_but_not_from_test_to_test(self):
+    def test_cache_clients_are_reused_across_jobs_until_the_settings_change(self):
         for location in ("first", "second"):
             local = {"BACKEND": "django.core.cache.backends.locmem.LocMemCache", "LOCATION": location}
             with override_settings(CACHES={"default": local}):
@@ -293,7 +293,7 @@ class Surroundings(Committing):
 
 
 class Definitions(Committing):
-    def test_task_takes_the_options_of_a_job(self):
+    def test_task_decorator_accepts_job_options(self):
         tasks.greet_tenant.enqueue("initech")
         mq.assert_enqueued(tasks.greet_tenant, lane="initech")
         result = tasks.dies.enqueue()
@@ -304,19 +304,19 @@ class Definitions(Committing):
         assert (refreshed(result).status, tasks.ran) == ("FAILED", ["shop.tasks.dies"] * 2)
         assert len({tasks.retried, tasks.retried.using()}) == 1
 
-    def test_a_wrong_option_is_refused_where_it_is_written(self):
+    def test_invalid_task_option_raises_at_definition(self):
         with pytest.raises(exceptions.TaskException, match=r"cases\.backend\.undecorated: max_attempts"):
             task(max_attempts=0)(undecorated)
         assert "cases.backend.undecorated" not in mq.jobs
 
-    def test_every_process_knows_every_task_and_queue(self):
+    def test_app_registers_all_tasks_and_queues_including_other_backends_tasks(self):
         assert {"shop.elsewhere.imported", "shop.tasks.for_another_backend"} <= mq.jobs.keys()
         assert mq.queue_name("idle") in mq.queues
         result = tasks.for_another_backend.using(backend="default").enqueue()
         drain(raise_errors=True)
         assert refreshed(result).return_value == "adopted"
 
-    def test_the_module_of_a_task_is_imported_when_it_is_needed(self):
+    def test_task_module_is_imported_on_demand(self):
         assert not {"shop.mail", "shop.reports"} & sys.modules.keys()
         unread = sent_by_another_program("shop.reports.monthly")
         assert tasks.echo.get_backend().get_result(unread.id).task.name == "monthly"
@@ -324,7 +324,7 @@ class Definitions(Committing):
         drain(raise_errors=True)
         assert [each.get() for each in jobs] == [0, "adopted", "job"]
 
-    def test_no_other_module_is_imported_and_a_broken_one_is_logged(self):
+    def test_on_demand_import_skips_foreign_modules_and_logs_broken_ones(self):
         names = ("this.task", "shop.__main__.task", "shop.missing.task", "shop.broken.task", "task", "shop..task")
         for name in names:
             sent_by_another_program(name)
@@ -334,7 +334,7 @@ class Definitions(Committing):
         assert [each.getMessage()[:11] for each in logged.records if "be imported" in each.msg] == ["shop.broken"]
         assert "this" not in sys.modules
 
-    def test_errors_are_those_of_django_and_of_the_backport(self):
+    def test_errors_can_be_caught_as_django_or_backport_exceptions(self):
         result = tasks.of_the_backport.enqueue()
         for package in PACKAGES:
             errors = import_module(f"{package}.exceptions")
@@ -356,13 +356,13 @@ class Definitions(Committing):
 
 
 class Signals(Committing):
-    def test_django_and_the_backport_each_hear_all(self):
+    def test_signals_are_sent_to_both_django_and_backport_receivers(self):
         heard = [self.heard(package) for package in PACKAGES]
         tasks.of_the_backport.enqueue()
         drain()
         assert heard == [["enqueued READY", "started RUNNING", "finished SUCCESSFUL"]] * len(PACKAGES)
 
-    def test_finished_comes_once_at_the_end(self):
+    def test_task_finished_signal_is_sent_only_after_the_final_attempt(self):
         heard = self.heard()
         for send, starts, end in [
             (lambda: tasks.retried.enqueue(2), 2, ["finished SUCCESSFUL"]),
@@ -378,7 +378,7 @@ class Signals(Committing):
             drain(retries=True)
             assert heard == ["enqueued READY", *["started RUNNING"] * starts, *end]
 
-    def test_a_task_that_times_out_has_failed(self):
+    def test_timed_out_task_sends_task_finished_with_timeout_error(self):
         for slow in (tasks.atimes_out, tasks.times_out):
             ends, ended = [], threading.Event()
 
@@ -393,14 +393,14 @@ class Signals(Committing):
             signals.task_finished.disconnect(receive)
             assert ends == [(refreshed(result).status, result.errors[-1].exception_class)] == [("FAILED", TimeoutError)]
 
-    def test_djangos_log_has_the_traceback(self):
+    def test_failure_is_logged_with_its_traceback_to_djangos_logger(self):
         for send in (tasks.fails.enqueue, lambda: tasks.aretried.enqueue(9)):
             with self.assertLogs(PACKAGES[0], "ERROR") as logged:
                 send()
                 drain(retries=True)
             assert ["shop/tasks.py" in line for line in logged.output] == [True]
 
-    def test_a_receiver_may_use_the_orm_and_cannot_fail_the_task(self):
+    def test_signal_receiver_may_use_the_orm_and_cannot_fail_the_task(self):
         def receive(**_):
             Group.objects.create(name=str(Group.objects.count()))
             raise KeyError
@@ -412,7 +412,7 @@ class Signals(Committing):
 
 
 class Commit(Committing):
-    def test_a_task_is_sent_at_the_commit_under_the_id_it_was_given(self):
+    def test_task_is_sent_on_commit_with_the_id_returned_by_enqueue(self):
         heard = self.heard()
         with transaction.atomic():
             changing = [1]
@@ -425,7 +425,7 @@ class Commit(Committing):
         assert heard == ["enqueued READY"]
         assert result.enqueued_at is not None
 
-    def test_nothing_is_sent_of_what_is_rolled_back(self):
+    def test_tasks_enqueued_in_a_rolled_back_savepoint_are_not_sent(self):
         with transaction.atomic():
             tasks.echo.enqueue("kept")
             with transaction.atomic():
@@ -434,7 +434,7 @@ class Commit(Committing):
                 transaction.set_rollback(True)
         assert [each.args for each in mq.enqueued()] == [("kept",)]
 
-    def test_a_job_is_sent_at_once_and_so_is_a_task_if_the_option_is_off(self):
+    def test_plain_jobs_and_tasks_without_enqueue_on_commit_are_sent_immediately(self):
         with with_options(enqueue_on_commit=False), transaction.atomic():
             tasks.echo.enqueue(1)
             assert len(mq.enqueued()) == 1
@@ -455,7 +455,7 @@ class Commit(Committing):
         (warning,) = logs.output
         assert "autocommit is off" in warning
 
-    def test_without_autocommit_in_the_settings_an_atomic_block_does_not_help(self):
+    def test_autocommit_off_in_settings_raises_even_in_an_atomic_block(self):
         with transaction.atomic(), mock.patch.dict(connection.settings_dict, AUTOCOMMIT=False):
             with pytest.raises(ImproperlyConfigured, match="AUTOCOMMIT"):
                 tasks.echo.enqueue(1)

@@ -15,12 +15,12 @@ from shop.framework import tasks
 
 
 class Checks(SimpleTestCase):
-    def test_the_app_is_asked_for(self):
+    def test_check_reports_e001_if_the_app_is_not_installed(self):
         assert tasks.default_task_backend.check() == []
         with override_settings(INSTALLED_APPS=[]):
             assert [each.id for each in tasks.default_task_backend.check()] == ["echomq.E001"]
 
-    def test_health_checks_are_recommended_for_connections_that_are_kept(self):
+    def test_check_warns_of_persistent_connections_without_health_checks(self):
         kinds = {
             "default": {},
             "kept": {"CONN_MAX_AGE": 60},
@@ -37,7 +37,7 @@ class Checks(SimpleTestCase):
         with pytest.raises(SystemCheckError, match=r"admin\.E408"):
             call_command("echomq_worker", concurrency=0, skip_checks=False)
 
-    def test_the_command_refuses_what_the_worker_refuses(self):
+    def test_worker_command_exits_2_on_an_invalid_option(self):
         with redirect_stderr(io.StringIO()) as said, pytest.raises(SystemExit, match="2"):
             call_command("echomq_worker", concurrency=0)
         assert re.fullmatch(r"echomq: .*--concurrency.*\n", said.getvalue())

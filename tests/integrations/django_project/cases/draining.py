@@ -29,30 +29,30 @@ class Uncommitted(InTransaction):
         job = tasks.count_by_dependency.enqueue()
         return lambda: {job.get(), *(refreshed(each).return_value for each in results), Group.objects.count()}
 
-    def test_drain(self):
+    def test_drain_runs_tasks_that_see_uncommitted_test_rows(self):
         counts = self.send()
         drain(raise_errors=True)
         assert counts() == {1}
         assert not connection.allow_thread_sharing or connection.vendor == "sqlite"
 
-    def test_the_drain_of_the_app(self):
+    def test_drain_blocking_runs_tasks_that_see_uncommitted_test_rows(self):
         counts = self.send()
         mq.drain_blocking(raise_errors=True)
         assert counts() == {1}
 
-    async def test_an_awaited_drain(self):
+    async def test_async_drain_runs_tasks_that_see_uncommitted_test_rows(self):
         counts = await sync_to_async(self.send)()
         await mq.drain(raise_errors=True)
         assert await sync_to_async(counts)() == {1}
 
-    def test_what_a_task_sends_is_run_as_in_a_worker(self):
+    def test_drain_also_runs_tasks_enqueued_by_other_tasks(self):
         with self.captureOnCommitCallbacks(execute=True):
             tasks.sends_more.enqueue()
         with self.captureOnCommitCallbacks() as left:
             drain(raise_errors=True)
         assert (tasks.ran, left) == (["at once", "committed"], [])
 
-    def test_a_batch_function(self):
+    def test_drained_batch_function_sees_uncommitted_test_rows(self):
         with EchoMQ() as own, own.testing(os.environ["SERVER"]):
 
             @own.batch(queue="groups", size=10)
@@ -65,7 +65,7 @@ class Uncommitted(InTransaction):
             own.drain_blocking(raise_errors=True)
             assert ([job.get() for job in sent], Group.objects.count()) == ([2, 3], 3)
 
-    def test_tasks_that_yield(self):
+    def test_drained_generator_tasks_stream_their_items(self):
         Group.objects.create(name="first")
         with self.captureOnCommitCallbacks(execute=True):
             failing, awaited = tasks.names.enqueue(), tasks.anames.enqueue()
@@ -73,7 +73,7 @@ class Uncommitted(InTransaction):
         assert (refreshed(failing).status, next(iter(mq.handle(failing.id).stream()))) == ("FAILED", "first")
         assert refreshed(awaited).return_value == [*mq.handle(awaited.id).stream()] == ["first"]
 
-    def test_an_ordered_lane_and_hours(self):
+    def test_drain_respects_ordered_lanes_and_hours(self):
         with self.captureOnCommitCallbacks(execute=True):
             results = [tasks.book.enqueue(17, "first"), tasks.book.enqueue(17, "second"), tasks.next_week.enqueue()]
         drain()
@@ -83,30 +83,30 @@ class Uncommitted(InTransaction):
         assert [each for each in tasks.ran if each != "next week"] == ["first", "first", "second"]
         assert {refreshed(each).status for each in results} == {"SUCCESSFUL"}
 
-    def test_hooks(self):
+    def test_lifecycle_hooks_see_the_tests_database_rows(self):
         Group.objects.create(name="uncommitted")
         assert counts_of_hooks() == [1] * 8
 
 
 class Committed(Committing):
-    def test_drains(self):
+    def test_drained_tasks_see_committed_rows(self):
         Group.objects.create(name="committed")
         for run in (drain, mq.drain_blocking):
             results = [each.enqueue() for each in COUNTING * 3]
             run(raise_errors=True)
             assert {refreshed(each).return_value for each in results} == {1}
 
-    def test_a_worker_of_the_tests_own_starts_no_job_process_either(self):
+    def test_worker_started_by_a_test_runs_process_tasks_in_the_same_process(self):
         result = tasks.parent_process.enqueue()
         Worker(mq, burst=True).run()
         assert refreshed(result).return_value == os.getppid()
 
-    def test_hooks(self):
+    def test_lifecycle_hooks_see_the_tests_database_rows(self):
         Group.objects.create(name="committed")
         assert counts_of_hooks() == [1] * 8
 
     @mock.patch.dict(os.environ)
-    def test_a_hook_may_itself_allow_the_orm_on_the_loop_for_good(self):
+    def test_django_allow_async_unsafe_set_by_a_startup_hook_is_kept(self):
         app = EchoMQ()
         app.on_startup(lambda: os.environ.update(DJANGO_ALLOW_ASYNC_UNSAFE="1"))
         job = app.job(name="work")(lambda: os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE"))
@@ -143,7 +143,7 @@ def counts_of_hooks():
 
 
 class Guards(InTransaction):
-    def test_a_stored_path_outside_the_installed_apps_is_not_imported(self):
+    def test_stored_task_path_outside_the_installed_apps_is_not_imported(self):
         stored = TASK_RESULT.write(tasks.count.enqueue())
         for path in ("this.s", "os.system"):
             stored["task"]["path"] = path
@@ -151,13 +151,13 @@ class Guards(InTransaction):
                 TASK_RESULT.read(stored)
         assert "this" not in sys.modules
 
-    def test_a_job_runs_without_the_private_name_of_the_caches(self):
+    def test_job_runs_if_djangos_caches_lacks_its_private_attribute(self):
         job = mq.job(name="uncached")(lambda: 7).enqueue()
         with mock.patch("django.core.cache.caches", SimpleNamespace(settings={"default": {}})):
             Worker(mq, burst=True).run()
         assert job.get(0) == 7
 
-    def test_an_async_job_runs_without_the_undocumented_names_of_asgiref(self):
+    def test_async_job_runs_if_asgiref_lacks_its_undocumented_attributes(self):
         async def answer():
             return 7
 

@@ -63,7 +63,7 @@ class WithCommits(Committing):
         drain()
         assert (job.get(10), absorbed.state(), tasks.ran) == ("first", "absent", ["first", "first"])
 
-    def test_only_what_commits_is_sent_and_not_before(self):
+    def test_jobs_are_sent_only_after_their_transaction_commits(self):
         heard = self.heard()
         with rolled_back():
             tasks.echo.enqueue("rolled back")
@@ -82,7 +82,7 @@ class WithCommits(Committing):
         assert tasks.ran == ["task", "job", "in no transaction"]
         assert (refreshed(result).status, job.get(0)) == ("SUCCESSFUL", "job")
 
-    def test_a_task_keeps_its_options(self):
+    def test_task_keeps_its_queue_priority_and_run_after(self):
         later = timezone.now().replace(microsecond=0) + timedelta(hours=1)
         with transaction.atomic():
             result = tasks.echo.using(queue_name="mail", priority=7, run_after=later).enqueue(1)
@@ -95,13 +95,13 @@ class WithCommits(Committing):
                 tasks.echo.enqueue(number)
         assert len(mq.enqueued()) == 20
 
-    def test_a_transaction_in_another_hook_takes_nothing_away(self):
+    def test_task_enqueued_in_an_on_commit_hook_does_not_drop_earlier_tasks(self):
         with transaction.atomic():
             transaction.on_commit(lambda: tasks.echo.enqueue("inner"))
             tasks.echo.enqueue("outer")
         assert len(mq.enqueued()) == 2
 
-    def test_what_is_left_behind_is_sent_by_hand_or_by_a_worker_but_not_by_a_drain(self):
+    def test_unsent_rows_are_sent_by_flush_or_a_worker_but_not_by_drain(self):
         with dying_after_the_commit():
             tasks.echo.enqueue("flushed")
         assert (drain().completed, outbox.flush(), outbox.flush()) == (0, 1, 0)
@@ -124,7 +124,7 @@ class WithCommits(Committing):
             assert outbox.add(connection, call) == outbox.add(connection, call)
         assert len(mq.enqueued()) == 1
 
-    def test_once_is_true_until_it_commits_and_again_when_it_is_forgotten(self):
+    def test_once_returns_false_for_a_committed_key_until_it_is_forgotten(self):
         key = "paid:'ü' %s"
         with rolled_back():
             assert outbox.once(connection, key)
@@ -136,7 +136,7 @@ class WithCommits(Committing):
             assert (outbox.forget(timedelta(minutes=5)), outbox.once(connection, key)) == (0, False)
             assert (outbox.forget(0), outbox.once(connection, key)) == (2, True)
 
-    def test_without_autocommit_what_commits_is_left_to_workers_and_the_setting_is_named(self):
+    def test_without_autocommit_outbox_warns_and_workers_send_committed_rows(self):
         def once():
             with transaction.atomic():
                 outbox.once(connection, "key")
@@ -156,7 +156,7 @@ class WithCommits(Committing):
         Worker(mq, burst=True).run()
         assert tasks.ran == ["committed"]
 
-    def test_a_search_path_is_named_if_it_leads_to_another_table(self):
+    def test_search_path_that_shadows_the_outbox_table_logs_one_warning(self):
         if connection.vendor != "postgresql":
             return
         with rolled_back():
@@ -169,7 +169,7 @@ class WithCommits(Committing):
                 tasks.echo.enqueue("again")
         assert ["search_path" in line for line in logs.output] == [True]
 
-    def test_two_may_delete_one_row_at_any_isolation_level(self):
+    def test_flush_tolerates_a_concurrent_delete_under_serializable_isolation(self):
         def flush():
             with closing(connection):
                 sql("set default_transaction_isolation = serializable")
@@ -185,7 +185,7 @@ class WithCommits(Committing):
             wait_until(lambda: sql("select 1 from pg_locks where not granted"))
         assert flushed.result() == 1
 
-    def test_wrong_uses_are_refused(self):
+    def test_once_outside_atomic_or_add_with_a_wrong_connection_raises(self):
         with pytest.raises(InvalidInputError, match=r"transaction.atomic\(\)"):
             outbox.once(connection, "key")
         with pytest.raises(InvalidInputError, match="connection first, not str"):
@@ -195,14 +195,14 @@ class WithCommits(Committing):
 
 
 class WithoutCommits(InTransaction):
-    def test_only_the_captured_are_sent(self):
+    def test_only_tasks_in_captured_on_commit_callbacks_are_sent(self):
         tasks.echo.enqueue("before")
         with self.captureOnCommitCallbacks(execute=True):
             tasks.echo.enqueue("captured")
         drain()
         assert tasks.ran == ["captured"]
 
-    def test_no_model_signal_is_sent_whose_receiver_could_send_a_task(self):
+    def test_outbox_writes_send_no_model_signals(self):
         def receive(**_):
             raise AssertionError
 

@@ -15,7 +15,7 @@ def close_the_day():
 
 
 class Backfill(InTransaction):
-    def test_each_slot_runs_with_its_interval(self):
+    def test_each_backfilled_run_receives_its_interval(self):
         schedule = close_the_day.cron("@daily", name="close", tz="UTC", paused=True)
         schedule.register()
         schedule.backfill(datetime(2025, 3, 2, tzinfo=UTC), datetime(2025, 3, 4, tzinfo=UTC))
