@@ -126,7 +126,7 @@ def page(address: str, data: bytes | None = None) -> str:
 # Workers
 
 
-def test_the_first_job_of_the_readme(run: Run, tmp_path: Path) -> None:
+def test_readme_first_job_example_runs(run: Run, tmp_path: Path) -> None:
     (tmp_path / "tasks.py").write_text(re.findall(r"(?s)```python\n(.*?)```", (ROOT / "README.md").read_text())[0])
     assert "waits for a worker" in run("python", "tasks.py").wait()
     assert "to ada@example.org: It works" in run(*WORKER, "--burst").wait()
@@ -156,7 +156,7 @@ def test_a_crash_or_a_timeout_ends_only_the_job_process_and_its_children(run: Ru
         starts.get(10)
 
 
-def test_workers_are_replaced_at_their_limits(run: Run, send) -> None:
+def test_workers_are_replaced_at_max_jobs_and_too_low_max_rss_exits_2(run: Run, send) -> None:
     jobs = [send("greet.thread", "hi") for _ in range(6)]
     run(*WORKER, "--processes", "2", "--max-jobs", "2", "--max-rss", "500M", "--burst").wait()
     assert len({job.get(10) for job in jobs}) >= 3
@@ -171,7 +171,7 @@ def test_a_stuck_worker_is_replaced(run: Run, send) -> None:
     worker.says("worker 1 is process", times=2)
 
 
-def test_reload(run: Run, send, tmp_path: Path) -> None:
+def test_reload_restarts_the_worker_with_changed_code(run: Run, send, tmp_path: Path) -> None:
     worker = run(*WORKER, "--reload")
     assert send("greet.thread", "hi").get(100) != "new"
     (tmp_path / "tasks.py").write_text(TASKS.replace("return os.getpid()", "return 'new'"))
@@ -201,7 +201,7 @@ def test_ctrl_c_lets_running_jobs_finish(run: Run, send, tmp_path: Path, command
 
 
 @STOPPED
-def test_a_second_ctrl_c_hands_them_back(run: Run, send, command) -> None:
+def test_second_ctrl_c_releases_running_jobs(run: Run, send, command) -> None:
     worker, jobs = holding(run, send, command)
     worker.press_ctrl_c()
     worker.says("have 30 s to")
@@ -224,7 +224,7 @@ def test_the_jobs_of_a_killed_worker_run_again_and_its_processes_end(run: Run, s
     assert [job.get(100) for job in jobs] == ["async", "thread"]
 
 
-def test_a_worker_on_the_selector_loop_that_psycopg_needs(run: Run, send, tmp_path: Path) -> None:
+def test_worker_runs_and_stops_on_the_selector_event_loop(run: Run, send, tmp_path: Path) -> None:
     policy = "asyncio.set_event_loop_policy(asyncio.WindowsSelectorEventLoopPolicy())\n"
     (tmp_path / "tasks.py").write_text(TASKS.replace("mq = EchoMQ()\n", f"{policy}mq = EchoMQ()\n"))
     worker, jobs = holding(run, send, ("python", "tasks.py"))
@@ -255,7 +255,7 @@ threading.Timer(2, lambda: print("waiting", flush=True)).start()
 # Commands and the dashboard
 
 
-def test_commands(run: Run) -> None:
+def test_send_job_cron_health_and_queues_commands_succeed(run: Run) -> None:
     sent = run("echomq", "send", "greet.thread", "東京", "--app", "tasks:mq", LC_ALL="C.UTF-8").wait()
     assert "東京" in run("echomq", "job", sent.split()[-1], "--payload", "--app", "tasks:mq").wait()
     assert "Asia/Tokyo" in run("echomq", "cron", "0 9 * * *", "--tz", "Asia/Tokyo").wait()
@@ -264,7 +264,7 @@ def test_commands(run: Run) -> None:
     assert "default" in run("echomq", "queues").wait()
 
 
-def test_a_command_ends_quietly_when_its_reader_has_gone(run: Run) -> None:
+def test_command_exits_quietly_on_a_broken_pipe(run: Run) -> None:
     program = """
 import os, subprocess, sys
 reading, writing = os.pipe()
@@ -274,7 +274,7 @@ subprocess.run([sys.executable, "-u", "-m", "echomq", "cron", "@daily"], stdout=
     assert run("python", "-c", program).wait() == ""
 
 
-def test_times_beyond_those_that_the_c_library_converts(run: Run) -> None:
+def test_timestamps_beyond_the_c_library_range_are_converted(run: Run) -> None:
     program = """
 from zoneinfo import ZoneInfo
 from echomq.identity.times import local_and_utc
@@ -284,11 +284,11 @@ print(offset_at(ZoneInfo("Asia/Tokyo"), 10**11), local_and_utc(10**14))
     assert run("python", "-c", program).wait().startswith("32400 5138-11-16")
 
 
-def test_conformance(run: Run) -> None:
+def test_conformance_command_passes(run: Run) -> None:
     run("echomq", "conformance").wait()
 
 
-def test_the_dashboard(run: Run, send) -> None:
+def test_dashboard_serves_pages_rejects_a_busy_port_and_stops_on_ctrl_c(run: Run, send) -> None:
     send("greet.thread", "hi")
     dash = run("echomq", "dash", "tasks:mq", "--port", "0", console=True)
     dash.says("http://")
@@ -300,7 +300,7 @@ def test_the_dashboard(run: Run, send) -> None:
 
 
 @pytest.mark.parametrize("words", [("worker", "tasks:mq"), ("queues",), ("demo",), ("server",)], ids=" ".join)
-def test_without_a_url_it_says_what_to_do(run: Run, words) -> None:
+def test_command_without_a_url_exits_1_and_suggests_wsl_or_docker(run: Run, words) -> None:
     output = run("echomq", *words, ECHOMQ_URL="").wait(1)
     assert "WSL or Docker" in output
     assert "Traceback" not in output
@@ -309,12 +309,12 @@ def test_without_a_url_it_says_what_to_do(run: Run, words) -> None:
 # Tests and examples
 
 
-def test_the_pytest_fixtures(run: Run, url: str, tmp_path: Path) -> None:
+def test_pytest_fixtures_example_passes(run: Run, url: str, tmp_path: Path) -> None:
     folder = shutil.copytree(ROOT / "examples" / "testing", tmp_path / "testing")
     assert "5 passed" in run("python", "-m", "pytest", "--echomq-url", url, folder=folder).wait()
 
 
-def test_the_django_shop(run: Run, url: str, tmp_path: Path) -> None:
+def test_django_shop_example_passes_its_tests_and_stops_on_ctrl_c(run: Run, url: str, tmp_path: Path) -> None:
     folder = shutil.copytree(ROOT / "examples" / "django_shop", tmp_path / "shop", ignore=lambda *_: ["db.sqlite3"])
     assert "OK" in run("python", "manage.py", "test", "shop", folder=folder, ECHOMQ_TEST_URL=url).wait()
     shop = run("python", "run.py", "0", folder=folder, console=True, PYTHONUNBUFFERED="1")
@@ -325,5 +325,5 @@ def test_the_django_shop(run: Run, url: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["around", "codec", "flows", "options", "quickstart", "results", "schedules"])
-def test_an_example(run: Run, name: str) -> None:
+def test_example_script_runs_successfully(run: Run, name: str) -> None:
     assert run("python", f"examples/{name}.py", folder=ROOT).wait()

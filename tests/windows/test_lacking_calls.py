@@ -76,7 +76,7 @@ def output_of(program: str, **environment: str) -> list[str]:
 
 
 @pytest.mark.slow
-def test_sending_working_and_waiting(on_tcp: Server) -> None:
+def test_enqueue_worker_and_get_work_without_unix_calls(on_tcp: Server) -> None:
     program = """
 jobs = [greet.enqueue("東京"), greet.enqueue("x" * 20_000_000), asyncio.run(greet.aenqueue("abc"))]
 Worker(mq, burst=True, concurrency=1, max_rss=10**10).run()
@@ -86,7 +86,7 @@ print([job.get() for job in jobs])
 
 
 @pytest.mark.slow
-def test_eager_mode_and_a_test_on_a_given_server(on_tcp: Server) -> None:
+def test_eager_and_testing_modes_work_without_unix_calls(on_tcp: Server) -> None:
     program = """
 with mq.eager():
     greet.enqueue("eager")
@@ -98,7 +98,7 @@ with mq.testing():
     assert output_of(program, ECHOMQ_TEST_URL=on_tcp.tcp_url) == ["eager", "later"]
 
 
-def test_two_ctrl_cs_hand_a_job_back(on_tcp: Server, tmp_path: Path) -> None:
+def test_second_ctrl_c_releases_the_running_job(on_tcp: Server, tmp_path: Path) -> None:
     tasks = AS_ON_WINDOWS + "import logging; logging.basicConfig(level='INFO'); Worker(mq, grace=3600).run()"
     process = Process(tmp_path, tasks, on_tcp, "default", url=on_tcp.tcp_url, command=("tasks.py",))
     with closing(process), EchoMQ(on_tcp.url) as mq:
@@ -129,13 +129,13 @@ def test_round_trips_are_counted_without_a_unix_socket(on_tcp: Server) -> None:
         "mq.use_server('unix:///run/valkey.sock'); Worker(mq).run()",
     ],
 )
-def test_what_cannot_work_says_what_to_do(use: str) -> None:
+def test_embedded_server_and_unix_socket_errors_suggest_wsl_or_docker(use: str) -> None:
     (said,) = output_of(f"try:\n    {use}\nexcept EchoMQError as error:\n    print(error)", ECHOMQ_URL="")
     assert all(word in said for word in ("WSL", "Docker", "valkey://", "ECHOMQ_TEST_URL"))
 
 
 @pytest.mark.slow
-def test_without_proc_the_memory_is_the_current_size_and_not_the_peak() -> None:
+def test_rss_without_procfs_is_the_current_size_not_the_peak() -> None:
     program = """
 import os
 from echomq._system import system
@@ -152,7 +152,7 @@ print(before - system.rss_bytes())
     assert int(python("-c", program).stdout) > 150_000_000
 
 
-def test_both_systems_define_the_same_names() -> None:
+def test_unix_and_windows_modules_define_the_same_names() -> None:
     def names(file: str) -> set[str]:
         body = ast.parse((PACKAGE / "_system" / file).read_text()).body
         found = {getattr(node, "name", "_") for node in body}
@@ -163,6 +163,6 @@ def test_both_systems_define_the_same_names() -> None:
     assert names("windows.py") <= names("unix.py")
 
 
-def test_no_other_module_asks_which_system_it_is_on() -> None:
+def test_only_the_system_package_checks_the_platform() -> None:
     asks = re.compile(r"sys\.platform|os\.name\b|platform\.system")
     assert {path.parent.name for path in PACKAGE.rglob("*.py") if asks.search(path.read_text())} == {"_system"}

@@ -7,7 +7,7 @@ import pytest
 
 
 @pytest.mark.slow
-def test_a_connect_gets_two_seconds_unless_a_timeout_is_given():
+def test_connect_timeout_defaults_to_two_seconds_unless_timeout_is_given():
     # In a process of its own, since `patient_connects` replaces the default in this one.
     program = (
         "from echomq.wire.connector_options import ConnectorOptions as Options\n"

@@ -73,29 +73,29 @@ def run_program(server: Server, queue: str, kind: str, before: str = "") -> None
         assert client.execute("KEYS", "{emq}:node:*") == [], "every process gave its node back"
 
 
-def test_a_fork_beside_a_blocking_connector(server: Server, queue: str) -> None:
+def test_blocking_connector_works_in_parent_and_child_after_fork(server: Server, queue: str) -> None:
     run_program(server, queue, "blocking")
 
 
 @pytest.mark.slow
-def test_a_fork_beside_an_async_connector(server: Server, queue: str) -> None:
+def test_async_connector_works_in_parent_and_child_after_fork(server: Server, queue: str) -> None:
     run_program(server, queue, "awaited")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["blocking", "awaited"])
-def test_a_fork_that_runs_no_hooks(server: Server, queue: str, kind: str) -> None:
+def test_connectors_work_after_a_fork_that_skips_at_fork_hooks(server: Server, queue: str, kind: str) -> None:
     run_program(server, queue, kind, "import ctypes, os; os.fork = ctypes.PyDLL(None).fork\n")
 
 
 @pytest.mark.slow
-def test_a_fork_beside_an_async_connector_on_uvloop(server: Server, queue: str) -> None:
+def test_async_connector_on_uvloop_works_after_fork(server: Server, queue: str) -> None:
     run_program(server, queue, "awaited", UVLOOP)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["blocking", "awaited"])
-def test_a_fork_beside_a_router(cluster: ClusterServers, kind: str) -> None:
+def test_cluster_router_works_in_parent_and_child_after_fork(cluster: ClusterServers, kind: str) -> None:
     home = cluster.primary_of("emq")
     run_program(home, cluster.queue_on(home), kind)
 
@@ -129,7 +129,7 @@ sys.exit("the child holds the parent's connection open")
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["blocking", "awaited"])
-def test_a_child_that_uses_no_connector_holds_none_open(server: Server, queue: str, kind: str) -> None:
+def test_forked_child_does_not_keep_the_parent_connection_open(server: Server, queue: str, kind: str) -> None:
     done = subprocess.run(
         [sys.executable, "-W", "ignore", "-c", HELD, server.url, queue, kind],
         capture_output=True,

@@ -54,7 +54,7 @@ def unchecked(monkeypatch: pytest.MonkeyPatch) -> None:
 # The greeting
 
 
-def test_a_connection_shows_its_name_and_speaks_resp3(server: Server) -> None:
+def test_connection_sets_its_client_name_and_uses_resp3(server: Server) -> None:
     with connect(server.url, name="worker-7") as conn:
         info = conn.execute("CLIENT", "INFO")
         assert isinstance(info, bytes)
@@ -62,12 +62,12 @@ def test_a_connection_shows_its_name_and_speaks_resp3(server: Server) -> None:
         assert b"resp=3" in info
 
 
-def test_nobody_listens_there(tmp_path: object) -> None:
+def test_connect_error_names_the_unreachable_address(tmp_path: object) -> None:
     by_both("unix:///tmp/no-such-emq.sock", ConnectError, "/tmp/no-such-emq.sock")
     by_both("valkey://127.0.0.1:1", ConnectError, "127.0.0.1:1")
 
 
-def test_a_password_is_asked_for_and_checked(start_server: StartServer) -> None:
+def test_connect_succeeds_only_with_the_correct_password(start_server: StartServer) -> None:
     server = start_server()
     with server.client() as client:
         client.execute("CONFIG", "SET", "requirepass", "hunter2")
@@ -84,18 +84,18 @@ def test_a_password_is_asked_for_and_checked(start_server: StartServer) -> None:
             client.execute("CONFIG", "SET", "requirepass", "")
 
 
-def test_a_user_signs_in(start_server: StartServer) -> None:
+def test_acl_user_in_the_url_is_authenticated(start_server: StartServer) -> None:
     url = with_user(start_server(), "~*", "&*", "+@all")
     with connect(url) as conn:
         assert conn.execute("ACL", "WHOAMI") == b"ann"
 
 
-def test_a_server_without_hello_is_told_what_is_needed(start_server: StartServer) -> None:
+def test_server_without_hello_is_rejected_with_the_required_versions(start_server: StartServer) -> None:
     server = start_server(options=["--rename-command", "HELLO", ""])
     by_both(server.url, ConnectError, "needs Valkey 7.2, Redis 7.0 or newer")
 
 
-def test_an_old_server_is_named_before_anything_is_written() -> None:
+def test_old_server_is_rejected_with_its_version_before_any_write() -> None:
     six, five = (handshake(Target(path="/s"), name="n", fence="f") for _ in range(2))
     next(six)
     with pytest.raises(ConnectError, match=r"Redis 6\.2\.14.*7\.0"):
@@ -107,7 +107,7 @@ def test_an_old_server_is_named_before_anything_is_written() -> None:
 
 
 @pytest.mark.leaves_unsound("a cluster that is down cannot be read")
-def test_a_cluster_node_that_lacks_slots_is_named_before_anything_is_written(start_server: StartServer) -> None:
+def test_cluster_with_missing_slots_is_rejected_before_any_write(start_server: StartServer) -> None:
     server = start_server(tcp=True, options=["--cluster-enabled", "yes", "--cluster-port", str(free_port())])
     by_both(server.url, ConnectError, "serves 0 of 16384 slots")
     with server.client() as client:
@@ -116,7 +116,7 @@ def test_a_cluster_node_that_lacks_slots_is_named_before_anything_is_written(sta
         assert client.execute("DBSIZE") == 0
 
 
-def test_a_server_that_is_full_says_so(start_server: StartServer) -> None:
+def test_connect_error_mentions_maxclients_when_the_limit_is_reached(start_server: StartServer) -> None:
     server = start_server()
     with server.client() as client:
         client.execute("CONFIG", "SET", "maxclients", "1")
@@ -124,7 +124,7 @@ def test_a_server_that_is_full_says_so(start_server: StartServer) -> None:
         client.execute("CONFIG", "SET", "maxclients", "100")  # for the check after the test
 
 
-def test_tls_is_not_suggested_for_a_server_that_has_answered_without(start_server: StartServer) -> None:
+def test_tls_is_not_suggested_for_a_server_that_answered_in_plain_text_before(start_server: StartServer) -> None:
     server = start_server(tcp=True)
     connect(server.tcp_url, timeout=50).close()
     server.freeze()
@@ -132,7 +132,7 @@ def test_tls_is_not_suggested_for_a_server_that_has_answered_without(start_serve
         connect(server.tcp_url, timeout=0.1)
 
 
-def test_a_database_is_selected(server: Server) -> None:
+def test_db_option_selects_the_database_and_rejects_an_invalid_one(server: Server) -> None:
     with connect(f"{server.url}?db=5") as conn:
         info = conn.execute("CLIENT", "INFO")
         assert isinstance(info, bytes)
@@ -143,13 +143,13 @@ def test_a_database_is_selected(server: Server) -> None:
 # The fence
 
 
-def test_the_first_connector_claims_the_fence_and_all_others_keep_it(server: Server) -> None:
+def test_first_connect_sets_the_version_fence_and_later_ones_keep_it(server: Server) -> None:
     for _ in range(2):
         with connect(server.url) as conn:
             assert conn.execute("GET", "{emq}:version") == b"echomq:4.0.0"
 
 
-def test_another_fence_is_fatal_and_names_both(server: Server) -> None:
+def test_fence_mismatch_raises_fence_error_with_both_versions(server: Server) -> None:
     with server.client() as client:
         client.execute("SET", "{emq}:version", "echomq:2.9")
     with pytest.raises(FenceError) as refusal:
@@ -161,14 +161,14 @@ def test_another_fence_is_fatal_and_names_both(server: Server) -> None:
 
 
 @pytest.mark.leaves_unsound("the fence is of another type on purpose")
-def test_a_fence_that_is_no_string_is_refused(start_server: StartServer) -> None:
+def test_fence_key_of_the_wrong_type_raises_connect_error(start_server: StartServer) -> None:
     server = start_server()
     with server.client() as client:
         client.execute("RPUSH", "{emq}:version", "echomq:4.0.0")
     by_both(server.url, ConnectError, "WRONGTYPE")
 
 
-def test_nothing_is_written_before_the_fence_has_been_read(server: Server) -> None:
+def test_connect_writes_nothing_on_a_fence_mismatch(server: Server) -> None:
     with server.client() as client:
         client.execute("SET", "{emq}:version", "other")
         with pytest.raises(FenceError):
@@ -187,7 +187,7 @@ def test_connecting_loads_every_registered_script(server: Server) -> None:
         assert conn.execute("SCRIPT", "EXISTS", *shas) == [1] * len(shas)
 
 
-def test_a_script_nobody_loaded_is_loaded_by_its_first_call(server: Server, queue: str) -> None:
+def test_unloaded_script_is_loaded_by_its_first_call(server: Server, queue: str) -> None:
     with connect(server.url) as conn:
         assert conn.execute("SCRIPT", "EXISTS", COUNT.sha) == [0]
         assert conn.run(count(queue)) == 1
@@ -203,7 +203,9 @@ def warnings(server: Server, caplog: pytest.LogCaptureFixture, url: str = "") ->
         return [record.message for record in caplog.records]
 
 
-def test_a_server_that_keeps_nothing_is_named_once(start_server: StartServer, caplog: pytest.LogCaptureFixture) -> None:
+def test_server_without_persistence_logs_one_warning(
+    start_server: StartServer, caplog: pytest.LogCaptureFixture
+) -> None:
     server = start_server()
     [warning] = warnings(server, caplog)
     assert "CONFIG SET appendonly yes" in warning
@@ -211,7 +213,7 @@ def test_a_server_that_keeps_nothing_is_named_once(start_server: StartServer, ca
     assert warnings(server, caplog) == []
 
 
-def test_a_server_that_refuses_config_is_not_advised_to_run_it(
+def test_warning_does_not_suggest_config_set_when_config_is_disabled(
     start_server: StartServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     [warning] = warnings(start_server(options=["--rename-command", "CONFIG", ""]), caplog)
@@ -222,7 +224,7 @@ def test_a_server_that_refuses_config_is_not_advised_to_run_it(
     assert caplog.records[-1].name == "echomq.durability"
 
 
-def test_the_advised_rights_are_the_manual_s_and_cannot_empty_the_server(start_server: StartServer) -> None:
+def test_advised_acl_matches_the_docs_and_denies_destructive_commands(start_server: StartServer) -> None:
     rules = server_warnings.acl_advice(Target(user="name")).removeprefix(": ")
     assert f"\n{rules}\n" in (Path(__file__).parents[2] / "docs" / "servers.md").read_text()
     with start_server().client() as client:
@@ -231,7 +233,7 @@ def test_the_advised_rights_are_the_manual_s_and_cannot_empty_the_server(start_s
             assert b"no permissions" in client.execute("ACL", "DRYRUN", "name", *command.split())
 
 
-def test_the_advice_takes_no_rights_from_the_default_user(start_server: StartServer) -> None:
+def test_acl_advice_for_the_default_user_creates_a_separate_user(start_server: StartServer) -> None:
     server = start_server()
     with server.client() as client:
         client.execute("ACL", "SETUSER", "default", "resetkeys")
@@ -243,11 +245,11 @@ def test_the_advice_takes_no_rights_from_the_default_user(start_server: StartSer
         assert conn.execute("PING") == b"PONG"
 
 
-def test_a_sound_server_is_not_warned_about(start_server: StartServer, caplog: pytest.LogCaptureFixture) -> None:
+def test_durable_server_logs_no_warning(start_server: StartServer, caplog: pytest.LogCaptureFixture) -> None:
     assert warnings(start_server(aof=True, options=SYNCS), caplog) == []
 
 
-def test_one_line_names_every_way_to_lose_jobs_and_its_advice_ends_them(
+def test_one_warning_lists_all_durability_risks_and_its_advice_fixes_them(
     start_server: StartServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = start_server(
@@ -265,13 +267,13 @@ def test_one_line_names_every_way_to_lose_jobs_and_its_advice_ends_them(
     assert warnings(server, caplog) == []
 
 
-def test_eviction_is_warned_about(start_server: StartServer, caplog: pytest.LogCaptureFixture) -> None:
+def test_eviction_policy_logs_a_warning(start_server: StartServer, caplog: pytest.LogCaptureFixture) -> None:
     server = start_server(aof=True, options=["--maxmemory-policy", "allkeys-lru"])
     [warning] = warnings(server, caplog)
     assert "CONFIG SET maxmemory-policy noeviction" in warning
 
 
-def test_a_replica_is_warned_about_and_does_not_take_the_fence(
+def test_connecting_to_a_replica_fails_without_a_fence_and_warns_with_one(
     start_server: StartServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     primary = start_server(tcp=True, options=["--repl-diskless-sync-delay", "0"])
@@ -286,7 +288,7 @@ def test_a_replica_is_warned_about_and_does_not_take_the_fence(
     assert "connect to its primary" in warning
 
 
-def test_a_managed_server_that_denies_config_is_believed(
+def test_eviction_warning_is_logged_even_when_config_is_denied(
     start_server: StartServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = start_server(options=["--maxmemory-policy", "allkeys-lru"])
@@ -295,7 +297,7 @@ def test_a_managed_server_that_denies_config_is_believed(
     assert "noeviction" in warning
 
 
-def test_missing_rights_come_with_the_line_that_gives_them(
+def test_missing_permissions_warning_gives_a_working_acl_command(
     start_server: StartServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = start_server(aof=True, options=SYNCS)
@@ -314,7 +316,7 @@ def test_missing_rights_come_with_the_line_that_gives_them(
         assert conn.run(count("q")) == 2
 
 
-def test_a_user_without_the_fence_s_key_gets_the_acl_command(start_server: StartServer) -> None:
+def test_denied_fence_key_error_gives_the_acl_command(start_server: StartServer) -> None:
     url = with_user(start_server(), "~emq:*", "+@all")
     by_both(url, ConnectError, "ACL SETUSER ann ~emq:* ~{emq}:*")
 
@@ -322,7 +324,7 @@ def test_a_user_without_the_fence_s_key_gets_the_acl_command(start_server: Start
 # A server that is not ready
 
 
-def test_a_loading_server_is_waited_for(start_server: StartServer) -> None:
+def test_connect_waits_for_a_loading_server(start_server: StartServer) -> None:
     slowly = ["--key-load-delay", "50000", "--loading-process-events-interval-bytes", "1024", "--rdbcompression", "no"]
     server = start_server(options=slowly)  # half a minute, unless the test ends the delay
     with server.client() as client:
@@ -353,7 +355,7 @@ def loading(server: Server) -> bool:
         return False
 
 
-def test_a_frozen_server_does_not_hold_a_connect_for_ever(start_server: StartServer) -> None:
+def test_connect_times_out_on_a_frozen_server(start_server: StartServer) -> None:
     server = start_server()
     server.freeze()
     by_both(server.url, ConnectError, "not within 0.1 s (no answer)", timeout=0.1)
@@ -377,6 +379,6 @@ def test_a_frozen_server_does_not_hold_a_connect_for_ever(start_server: StartSer
         {"name": "é"},
     ],
 )
-def test_options_are_checked(options: dict[str, object]) -> None:
+def test_connector_options_reject_invalid_values(options: dict[str, object]) -> None:
     with pytest.raises(InvalidInputError, match=f"{next(iter(options))}="):
         ConnectorOptions(**options)  # type: ignore[arg-type]

@@ -33,12 +33,12 @@ def issue(server: Server, token: str) -> None:
         client.execute("CLIENT", "KILL", "USER", "ann")
 
 
-def test_a_password_may_stand_beside_the_url(guarded: Server) -> None:
+def test_password_can_be_passed_separately_from_the_url(guarded: Server) -> None:
     with EchoMQ(guarded.url.replace("//", "//ann@") + PATIENT, password="first") as mq:
         assert mq.connection().execute("ACL", "WHOAMI") == b"ann"
 
 
-def test_the_function_is_asked_until_its_token_is_good(guarded: Server) -> None:
+def test_password_function_is_retried_until_its_token_is_accepted(guarded: Server) -> None:
     tokens = ["first", "", "first", "second"]
 
     def password() -> tuple[str, str]:
@@ -54,7 +54,7 @@ def test_the_function_is_asked_until_its_token_is_good(guarded: Server) -> None:
     assert not tokens
 
 
-async def test_the_function_never_runs_on_the_loop(guarded: Server) -> None:
+async def test_password_function_never_runs_on_the_event_loop(guarded: Server) -> None:
     threads: list[threading.Thread] = []
 
     def password() -> str:
@@ -82,7 +82,7 @@ def test_a_connection_that_was_logged_out_is_replaced(
     assert len(node.execute("KEYS", "*:job:*")) == 1 + jobs
 
 
-def test_a_bad_function_is_named_and_its_token_is_not(guarded: Server) -> None:
+def test_bad_password_function_errors_do_not_leak_the_token(guarded: Server) -> None:
     async def awaited() -> str:
         return "hunter2"
 
@@ -115,7 +115,7 @@ def outer():
 
 
 @pytest.mark.chaos
-def test_worker_and_job_processes_have_the_function_and_the_replicas(
+def test_worker_and_job_processes_inherit_the_password_function_and_replicas(
     start_sentinels: Callable[..., SentinelServers], tmp_path: Path
 ) -> None:
     url = start_sentinels(sentinels=1, password="token").url + PATIENT

@@ -39,7 +39,7 @@ def make_due(conn: Connector | AsyncConnector) -> None:
     lease_of(conn).due = 0.0
 
 
-def test_a_connector_leases_the_minter_s_node_and_gives_it_back(server: Server, client: RawClient) -> None:
+def test_blocking_connector_leases_a_node_id_and_releases_it_on_close(server: Server, client: RawClient) -> None:
     before = client.now_ms()
     with connect(server.url):
         assert leased(client) == [minter.node]
@@ -48,7 +48,7 @@ def test_a_connector_leases_the_minter_s_node_and_gives_it_back(server: Server, 
     assert leased(client) == []
 
 
-async def test_an_async_connector_does_the_same(server: Server, client: RawClient) -> None:
+async def test_async_connector_leases_a_node_id_and_releases_it_on_close(server: Server, client: RawClient) -> None:
     async with aconnect(server.url):
         assert leased(client) == [minter.node]
     assert leased(client) == []
@@ -63,12 +63,12 @@ async def test_connectors_of_a_process_share_one_lease(server: Server, client: R
     assert leased(client) == []
 
 
-def test_a_connector_may_do_without(server: Server, client: RawClient) -> None:
+def test_lease_node_false_takes_no_lease(server: Server, client: RawClient) -> None:
     with connect(server.url, lease_node=False):
         assert leased(client) == []
 
 
-def test_a_node_that_is_taken_is_left_alone(server: Server, client: RawClient) -> None:
+def test_node_id_leased_by_another_process_is_skipped(server: Server, client: RawClient) -> None:
     taken = minter.node
     client.execute("SET", f"{{emq}}:node:{taken}", "somebody else", "PX", 60_000)
     with connect(server.url):
@@ -77,7 +77,7 @@ def test_a_node_that_is_taken_is_left_alone(server: Server, client: RawClient) -
     assert client.execute("GET", f"{{emq}}:node:{taken}") == b"somebody else"
 
 
-def test_it_is_renewed_when_a_third_has_passed_and_not_before(server: Server, client: RawClient) -> None:
+def test_lease_is_renewed_only_after_a_third_of_its_duration(server: Server, client: RawClient) -> None:
     with connect(server.url) as conn:
         name = f"{{emq}}:node:{minter.node}"
         client.execute("PEXPIRE", name, 30_000)
@@ -90,7 +90,7 @@ def test_it_is_renewed_when_a_third_has_passed_and_not_before(server: Server, cl
         assert 20 >= lease_of(conn).wait_s() > 19 - (time.monotonic() - began)
 
 
-def test_a_lost_lease_is_replaced_and_the_new_holder_s_is_not_touched(server: Server, client: RawClient) -> None:
+def test_lost_lease_is_replaced_without_touching_the_new_holder(server: Server, client: RawClient) -> None:
     with connect(server.url) as conn:
         lost = minter.node
         client.execute("SET", f"{{emq}}:node:{lost}", "somebody else", "PX", 60_000)
@@ -115,7 +115,7 @@ async def test_the_async_connector_renews_in_the_background(server: Server, clie
         assert leased(client) == [minter.node]
 
 
-def test_with_every_node_taken_the_node_is_random_and_it_says_so_once(
+def test_exhausted_node_ids_warn_once_and_a_freed_id_is_leased_later(
     server: Server, client: RawClient, caplog: pytest.LogCaptureFixture
 ) -> None:
     client.execute_all(("SET", f"{{emq}}:node:{n}", "other", "PX", 60_000) for n in range(1024))
@@ -134,7 +134,7 @@ def test_with_every_node_taken_the_node_is_random_and_it_says_so_once(
     assert client.execute("EXISTS", "{emq}:node:77") == 0
 
 
-def test_a_lease_that_ran_out_unrenewed_is_not_used_any_more() -> None:
+def test_expired_lease_is_dropped_when_renewal_fails() -> None:
     lease = id_node_lease.NodeLease("nowhere")
     drive(lease.keep(), lambda call: True)
     held = lease.node
@@ -148,7 +148,7 @@ def test_a_lease_that_ran_out_unrenewed_is_not_used_any_more() -> None:
     assert lease.node is None
 
 
-def test_a_wire_error_before_the_end_keeps_the_node() -> None:
+def test_failed_renewal_before_expiry_keeps_the_node_id() -> None:
     lease = id_node_lease.NodeLease("nowhere")
     drive(lease.keep(), lambda call: True)
     held = lease.node

@@ -79,7 +79,7 @@ def grouped_due(server: Server, queue: str) -> str:
 # What is sent
 
 
-def test_the_table_of_twins_is_what_the_module_has(start_server: StartServer) -> None:
+def test_native_command_table_matches_the_module(start_server: StartServer) -> None:
     with start_server(module=True).client() as client:
         there = {name.decode() for name in client.execute("COMMAND", "LIST", "FILTERBY", "MODULE", "echomq")}
         assert there == {script.native.lower() for script in twins()}
@@ -88,7 +88,9 @@ def test_the_table_of_twins_is_what_the_module_has(start_server: StartServer) ->
     assert probe()[:3] == ("COMMAND", "INFO", "EMQ.SCHEDULE")
 
 
-def test_wire_6_sends_commands_for_what_has_a_twin(start_server: StartServer, queue: str, run_calls: RunCalls) -> None:
+def test_wire_6_sends_native_commands_where_they_exist(
+    start_server: StartServer, queue: str, run_calls: RunCalls
+) -> None:
     server = start_server(module=True)
     job_id = mint()
     scheduled, promoted = run_calls(server, [jobs.enqueue_at(queue, job_id, b"p", at_ms=PAST), jobs.promote(queue)])
@@ -104,13 +106,15 @@ def test_wire_6_sends_commands_for_what_has_a_twin(start_server: StartServer, qu
     assert calls_of(server, "evalsha") == evaluated
 
 
-def test_wire_4_is_the_default_and_sends_none(start_server: StartServer, queue: str, run_calls: RunCalls) -> None:
+def test_wire_4_is_the_default_and_sends_no_native_commands(
+    start_server: StartServer, queue: str, run_calls: RunCalls
+) -> None:
     server = start_server(module=True)
     assert run_calls(server, [jobs.promote(queue)], None) == run_calls(server, [jobs.promote(queue)], 4) == [0]
     assert calls_of(server, "emq.promote", "command|info") == [0, 0]
 
 
-def test_auto_sends_commands_where_they_are_and_scripts_elsewhere(
+def test_auto_uses_native_commands_with_the_module_and_scripts_without(
     start_server: StartServer, queue: str, run_calls: RunCalls
 ) -> None:
     native, bare = start_server(module=True), start_server(module=False)
@@ -120,7 +124,7 @@ def test_auto_sends_commands_where_they_are_and_scripts_elsewhere(
         assert (one.wire, other.wire) == (6, 4)
 
 
-async def test_what_was_submitted_before_the_connect_goes_native(start_server: StartServer, queue: str) -> None:
+async def test_call_submitted_before_connecting_uses_the_native_command(start_server: StartServer, queue: str) -> None:
     server = start_server(module=True)
     conn = AsyncConnector(where(server), ConnectorOptions(wire="auto"))
     assert conn.wire is None
@@ -130,7 +134,7 @@ async def test_what_was_submitted_before_the_connect_goes_native(start_server: S
     await conn.close()
 
 
-def test_the_url_may_name_the_wire_and_the_option_goes_before_it(start_server: StartServer) -> None:
+def test_wire_can_be_set_in_the_url_and_the_option_overrides_it(start_server: StartServer) -> None:
     server = start_server(module=True)
     with connect(where(server) + "?wire=6") as conn:
         assert conn.wire == 6
@@ -143,7 +147,7 @@ def test_the_url_may_name_the_wire_and_the_option_goes_before_it(start_server: S
 
 
 @pytest.mark.parametrize("wire", [5, 0, True, "six", "", 6.0, b"6"])
-def test_a_wire_that_is_none_is_refused_with_what_is_allowed(wire: Any) -> None:
+def test_invalid_wire_is_rejected_with_the_allowed_values(wire: Any) -> None:
     with pytest.raises(InvalidInputError, match=r"wire=.*: 4 \(scripts\), 6 \(native commands\) or auto is allowed"):
         ConnectorOptions(wire=wire)
     if isinstance(wire, str):
@@ -170,14 +174,14 @@ def test_wire_6_refuses_a_server_without_the_module_at_once(start_server: StartS
         run_calls(server, [])
 
 
-def test_commands_of_a_module_that_ignores_plans_priorities_or_rests_are_left_to_the_scripts() -> None:
+def test_scripts_replace_module_commands_that_lack_plans_priorities_or_rests() -> None:
     used = native_scripts("host:1", 6, [[script.native.encode()] for script in twins()])
     assert {script.name for script in set(twins()) - used} == {"claim", "complete_and_claim", "promote"}
     for older in (b"knows plans", b"knows plans, knows priorities"):
         assert native_scripts("host:1", 6, [[script.native.encode(), [older]] for script in twins()]) == used
 
 
-def test_of_an_older_module_the_commands_that_it_has_are_used() -> None:
+def test_older_module_is_used_for_the_commands_it_has() -> None:
     schedule, *others = twins()
     some: list[Any] = [[b"emq.schedule"], None, [b"emq.completeandclaim", [b"knows rests"]]]
     for wire in (6, "auto"):
@@ -188,14 +192,14 @@ def test_of_an_older_module_the_commands_that_it_has_are_used() -> None:
         native_scripts("host:1", 6, without)
 
 
-def test_a_server_that_may_not_be_asked_is_spoken_to_by_scripts_and_refused_on_wire_6() -> None:
+def test_denied_command_info_means_scripts_on_auto_and_an_error_on_wire_6() -> None:
     refusal = ServerError("", reply="NOPERM this user has no permissions to run the 'command|info' command")
     assert native_scripts("host:1", "auto", refusal) == frozenset()
     with pytest.raises(NativeMissingError, match=r"COMMAND INFO answers: NOPERM.*wire=4"):
         native_scripts("host:1", 6, refusal)
 
 
-def test_a_user_who_may_not_run_a_command_runs_its_script(
+def test_denied_native_command_falls_back_on_auto_and_fails_on_wire_6(
     start_server: StartServer, queue: str, run_calls: RunCalls
 ) -> None:
     server = start_server(module=True)
@@ -210,7 +214,7 @@ def test_a_user_who_may_not_run_a_command_runs_its_script(
     assert refused.reply.startswith("NOPERM")
 
 
-def test_the_rights_that_a_connect_advises_are_enough_for_native_commands(
+def test_advised_acl_allows_native_commands_or_the_error_names_the_missing_grant(
     start_server: StartServer, queue: str
 ) -> None:
     server = start_server(module=True)
@@ -244,7 +248,7 @@ async def replaced(server: Server, native: bool, conn: AsyncConnector) -> None:
 
 
 @pytest.mark.slow
-async def test_auto_goes_on_when_the_server_comes_back_without_the_module(
+async def test_auto_falls_back_when_the_server_restarts_without_the_module(
     start_server: StartServer, queue: str
 ) -> None:
     server = start_server(module=True, tcp=True, aof=True, options=["--appendfsync", "always"])
@@ -259,9 +263,7 @@ async def test_auto_goes_on_when_the_server_comes_back_without_the_module(
                 assert calls_of(server, "emq.schedule", "emq.promote") == [int(native)] * 2
 
 
-async def test_wire_6_says_so_when_the_server_comes_back_without_the_module(
-    start_server: StartServer, queue: str
-) -> None:
+async def test_wire_6_raises_when_the_server_restarts_without_the_module(start_server: StartServer, queue: str) -> None:
     server = start_server(module=True)
     with connect(where(server), wire=6) as one:
         async with aconnect(where(server), wire=6) as other:
@@ -296,7 +298,7 @@ def unloaded_in(server: Server, round_trip: list[Call[Any]], wire: Wire, kind: s
 
 
 @pytest.mark.parametrize("kind", ["blocking", "awaited"])
-def test_a_module_that_goes_away_under_a_connection_leaves_its_calls_to_scripts_in_their_order(
+def test_auto_falls_back_to_scripts_in_order_after_module_unload(
     start_server: StartServer, queue: str, kind: str
 ) -> None:
     server = start_server(module=True, options=["--enable-module-command", "yes"])
@@ -317,9 +319,7 @@ def test_a_module_that_goes_away_under_a_connection_leaves_its_calls_to_scripts_
 
 
 @pytest.mark.parametrize("kind", ["blocking", "awaited"])
-def test_on_wire_6_a_module_that_goes_away_is_the_caller_s_error(
-    start_server: StartServer, queue: str, kind: str
-) -> None:
+def test_wire_6_call_fails_after_module_unload(start_server: StartServer, queue: str, kind: str) -> None:
     server = start_server(module=True, options=["--enable-module-command", "yes"])
     length, refused, _ = unloaded_in(server, [append(queue, "."), jobs.promote(queue)], 6, kind)
     assert isinstance(refused, ServerError)
@@ -332,7 +332,7 @@ def test_on_wire_6_a_module_that_goes_away_is_the_caller_s_error(
 
 
 @pytest.mark.parametrize("wire", [6, "auto"])
-def test_a_due_job_of_a_lane_is_promoted_by_the_script_invisibly(
+def test_promoting_a_lane_job_falls_back_to_the_script_transparently(
     start_server: StartServer, queue: str, run_calls: RunCalls, wire: Wire
 ) -> None:
     server = start_server(module=True)
@@ -348,7 +348,7 @@ def test_a_due_job_of_a_lane_is_promoted_by_the_script_invisibly(
     assert calls_of(server, "emq.promote") == [2], "the first of the two goes as the script: another follows it"
 
 
-def test_a_round_trip_keeps_the_order_of_what_its_server_left_to_scripts(
+def test_round_trip_keeps_its_order_when_calls_fall_back_to_scripts(
     start_server: StartServer, queue: str, run_calls: RunCalls
 ) -> None:
     server = start_server(module=True)
@@ -373,7 +373,7 @@ def test_a_round_trip_keeps_the_order_of_what_its_server_left_to_scripts(
 
 
 @pytest.mark.parametrize("wire", [4, 6, "auto"])
-def test_what_follows_a_call_that_is_left_to_its_script_meets_what_that_has_done(
+def test_later_call_sees_the_effects_of_a_script_fallback(
     start_server: StartServer, queue: str, run_calls: RunCalls, wire: Wire
 ) -> None:
     server = start_server(module=True)
@@ -396,7 +396,7 @@ def test_what_follows_a_call_that_is_left_to_its_script_meets_what_that_has_done
     assert (done, admitted.verdict.name) == ((Completion.RETIRED,), "ADMITTED")
 
 
-def test_what_follows_a_command_that_a_user_may_not_run_meets_what_its_script_has_done(
+def test_later_call_sees_the_effects_of_a_denied_command_run_as_a_script(
     start_server: StartServer, queue: str, run_calls: RunCalls
 ) -> None:
     server = start_server(module=True)
@@ -407,7 +407,7 @@ def test_what_follows_a_command_that_a_user_may_not_run_meets_what_its_script_ha
     assert outcomes[1] is True
 
 
-async def test_what_is_submitted_meanwhile_does_not_overtake_the_script(start_server: StartServer, queue: str) -> None:
+async def test_newer_call_does_not_overtake_a_script_fallback(start_server: StartServer, queue: str) -> None:
     server = start_server(module=True)
     job_id = grouped_due(server, queue)
     async with aconnect(where(server), wire=6) as conn:

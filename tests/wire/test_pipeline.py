@@ -36,14 +36,14 @@ def subjects(done: list[tuple[PendingCall[Waiter], Reply | ErrorReply]]) -> list
     return [(each.call.subject, answer) for each, answer in done]
 
 
-def test_replies_meet_calls_in_order_whatever_the_pieces() -> None:
+def test_replies_match_calls_in_order_across_partial_reads() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     assert pipeline.take(deque([plain("x"), plain("y")])).count(b"GET") == 2
     assert pipeline.feed(b":1\r") == []
     assert subjects(pipeline.feed(b"\n:2\r\n")) == [("x", 1), ("y", 2)]
 
 
-def test_a_call_whose_caller_left_is_not_sent() -> None:
+def test_cancelled_call_is_not_sent() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     x, y = plain("x"), plain("y")
     assert x.waiter is not None
@@ -51,7 +51,7 @@ def test_a_call_whose_caller_left_is_not_sent() -> None:
     assert pipeline.take(deque([x, y])) == y.packed
 
 
-def test_a_call_whose_caller_left_after_the_sending_still_takes_its_reply() -> None:
+def test_call_cancelled_after_sending_still_consumes_its_reply() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     x, y = plain("x"), plain("y")
     pipeline.take(deque([x, y]))
@@ -60,7 +60,7 @@ def test_a_call_whose_caller_left_after_the_sending_still_takes_its_reply() -> N
     assert subjects(pipeline.feed(b":1\r\n:2\r\n")) == [("x", 1), ("y", 2)]
 
 
-def test_what_lacked_its_script_is_sent_again_in_order_after_one_load_each() -> None:
+def test_noscript_calls_are_resent_in_order_after_one_load_per_script() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     a1, b1, get, a2 = scripted(A, "a1"), scripted(B, "b1"), plain("get"), scripted(A, "a2")
     pipeline.take(deque([a1, b1, get, a2]))
@@ -79,7 +79,7 @@ def test_what_lacked_its_script_is_sent_again_in_order_after_one_load_each() -> 
     assert not pipeline.to_resend
 
 
-def test_a_caller_that_left_before_the_second_sending_is_not_run() -> None:
+def test_cancelled_call_is_not_resent_after_noscript() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     a1 = scripted(A, "a1")
     pipeline.take(deque([a1]))
@@ -97,7 +97,7 @@ def long(name: str, size: int) -> PendingCall[Waiter]:
     return entry(Call("set", (f"emq:{{q}}:{name}",), (b"x" * size,), as_int, command="SET", subject=name))
 
 
-def test_a_round_trip_that_would_be_too_long_goes_in_several_in_order() -> None:
+def test_oversized_round_trip_is_split_in_order() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     pipeline.limits = Limits(round_trip=1_000)
     a, b, c, d, e = (long(name, 400) for name in "abcde")
@@ -114,7 +114,7 @@ def test_a_round_trip_that_would_be_too_long_goes_in_several_in_order() -> None:
     assert not pipeline.full
 
 
-def test_calls_that_come_one_by_one_count_together_until_all_are_answered() -> None:
+def test_unanswered_calls_count_toward_the_round_trip_limit() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     pipeline.limits = Limits(round_trip=1_000)
     for name in "ab":
@@ -124,7 +124,7 @@ def test_calls_that_come_one_by_one_count_together_until_all_are_answered() -> N
     assert pipeline.take(deque([long("c", 400)]))
 
 
-def test_a_call_longer_than_a_round_trip_goes_alone() -> None:
+def test_call_larger_than_the_round_trip_limit_is_sent_alone() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     pipeline.limits = Limits(round_trip=1_000)
     small, huge, last = long("small", 1), long("huge", 5_000), long("last", 1)
@@ -136,7 +136,7 @@ def test_a_call_longer_than_a_round_trip_goes_alone() -> None:
     assert pipeline.take(waiting) == last.packed
 
 
-def test_a_call_with_too_long_an_argument_is_refused_alone() -> None:
+def test_oversized_argument_fails_only_its_own_call() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     pipeline.limits = Limits(string=1_000)
     a, b, c = long("a", 1_000), long("b", 1_001), long("c", 1)
@@ -146,7 +146,7 @@ def test_a_call_with_too_long_an_argument_is_refused_alone() -> None:
     assert "set b: the word after 'emq:{q}:b' is 1,001 bytes; the server takes at most 1,000" in str(error)
 
 
-def test_what_is_sent_again_for_its_script_counts_too() -> None:
+def test_resent_calls_count_toward_the_round_trip_limit() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     a = scripted(A, "a")
     pipeline.limits = Limits(round_trip=len(a.packed) + 100)
@@ -167,7 +167,7 @@ def test_a_script_that_cannot_be_loaded_fails_its_calls_with_the_reason() -> Non
     assert "NOPERM no rights" in answer.text
 
 
-def test_a_script_that_is_flushed_again_and_again_is_given_up() -> None:
+def test_call_fails_after_three_noscript_replies() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     pipeline.take(deque([scripted(A, "a1")]))
     for _ in range(2):
@@ -178,13 +178,13 @@ def test_a_script_that_is_flushed_again_and_again_is_given_up() -> None:
     assert isinstance(answer, ErrorReply)
 
 
-def test_a_plain_command_s_noscript_is_its_own_reply() -> None:
+def test_noscript_reply_to_a_plain_command_is_not_retried() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     pipeline.take(deque([plain("x")]))
     assert len(pipeline.feed(NOSCRIPT)) == 1
 
 
-def test_a_push_answers_a_subscribe_in_its_turn_and_takes_no_reply() -> None:
+def test_push_confirms_subscribe_in_order_without_consuming_a_reply() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     call = raw("SUBSCRIBE", "c")
     subscribe = PendingCall(call, Waiter(), pack(call))
@@ -197,7 +197,7 @@ def test_a_push_answers_a_subscribe_in_its_turn_and_takes_no_reply() -> None:
 
 
 @pytest.mark.parametrize("data", [b"HTTP/1.1 400\r\n", b":1\r\n:2\r\n", b"~1\r\n*1\r\n:1\r\n%1\r\n*0\r\n:1\r\n"])
-def test_a_stream_that_makes_no_sense_is_broken_and_loses_no_earlier_reply(data: bytes) -> None:
+def test_protocol_error_breaks_the_pipeline_but_keeps_earlier_replies(data: bytes) -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     pipeline.take(deque([plain("x")]))
     done = pipeline.feed(b":5\r\n" + data)
@@ -214,7 +214,7 @@ def test_an_outcome_is_a_value_or_a_typed_error() -> None:
     assert isinstance(outcome(call, []), UnexpectedReplyError)
 
 
-def test_an_answer_that_cannot_be_read_is_quoted_by_its_beginning() -> None:
+def test_undecodable_reply_is_truncated_in_the_error() -> None:
     def decode(reply: Reply) -> int:
         raise KeyError(reply)
 
@@ -226,7 +226,7 @@ def test_an_answer_that_cannot_be_read_is_quoted_by_its_beginning() -> None:
     assert str(error).startswith("look q: cannot read [b'xxx")
 
 
-def test_a_decoder_that_fails_costs_only_its_own_call() -> None:
+def test_decoder_exception_becomes_unexpected_reply_error() -> None:
     def decode(reply: Reply) -> int:
         raise KeyError("nothing there")
 
@@ -236,7 +236,7 @@ def test_a_decoder_that_fails_costs_only_its_own_call() -> None:
 
 
 @pytest.mark.parametrize("word", [None, True, 1.5 + 2j, ["x"], "\ud800"])
-def test_what_cannot_be_sent_is_named_before_anything_is(word: object) -> None:
+def test_pack_rejects_unsendable_arguments(word: object) -> None:
     with pytest.raises(InvalidInputError, match="cannot be sent"):
         pack(Call("get", ("k",), (word,), as_int, command="GET"))  # type: ignore[arg-type]
 
@@ -251,6 +251,6 @@ def test_commands_that_change_the_connection_are_refused(words: tuple[str | int,
 
 
 @pytest.mark.parametrize("words", [(), (1,), ("",)])
-def test_a_command_has_a_name(words: tuple[str | int, ...]) -> None:
+def test_raw_rejects_a_missing_command_name(words: tuple[str | int, ...]) -> None:
     with pytest.raises(InvalidInputError, match="begins with its name"):
         raw(*words)

@@ -47,14 +47,14 @@ def answers(pipeline: Pipeline[Waiter], data: bytes) -> list[tuple[str, object]]
     ]
 
 
-def test_a_script_with_a_twin_goes_as_the_command_and_others_as_they_are() -> None:
+def test_only_scripts_with_a_native_command_are_sent_natively() -> None:
     promote, claim, get = entry(PROMOTE, "p"), entry(CLAIM, "c"), entry(None, "g")
     sent = pipe_on().take(deque([promote, claim, get]))
     assert sent == packed(promote, native=True) + packed(claim, native=False) + packed(get, native=False)
     assert b"EMQ.PROMOTE" in sent
 
 
-def test_what_was_packed_for_a_native_connection_goes_as_the_script_on_one_without_the_command() -> None:
+def test_natively_packed_call_is_sent_as_a_script_if_the_command_is_missing() -> None:
     waiting = [entry(PROMOTE, "p"), entry(DELAY, "d")]
     for each in waiting:
         each.switch_wire()
@@ -63,7 +63,7 @@ def test_what_was_packed_for_a_native_connection_goes_as_the_script_on_one_witho
 
 
 @pytest.mark.parametrize("falls_back", [True, False])
-def test_what_is_left_to_the_script_is_sent_again_in_order_with_nothing_newer_before_it(falls_back: bool) -> None:
+def test_fallback_calls_are_resent_in_order_before_newer_calls(falls_back: bool) -> None:
     pipeline = pipe_on(falls_back=falls_back)
     p1, get, d, p2 = entry(PROMOTE, "p1"), entry(None, "get"), entry(DELAY, "d"), entry(PROMOTE, "p2")
     pipeline.take(deque([p1, get, d, p2]))
@@ -78,7 +78,7 @@ def test_what_is_left_to_the_script_is_sent_again_in_order_with_nothing_newer_be
     assert not pipeline.to_resend
 
 
-def test_a_script_that_the_server_lacks_in_turn_is_loaded_for_the_call_that_was_left_to_it() -> None:
+def test_fallback_script_is_loaded_after_noscript() -> None:
     pipeline = pipe_on()
     p, c = entry(PROMOTE, "p"), entry(CLAIM, "c")
     pipeline.take(deque([p, c]))
@@ -91,7 +91,7 @@ def test_a_script_that_the_server_lacks_in_turn_is_loaded_for_the_call_that_was_
 
 
 @pytest.mark.parametrize("error", [UNKNOWN, FORBIDDEN], ids=["unknown", "forbidden"])
-def test_auto_gives_up_a_command_that_is_not_there_and_runs_its_calls_as_scripts(error: bytes) -> None:
+def test_auto_switches_to_the_script_for_an_unknown_or_denied_command(error: bytes) -> None:
     pipeline = pipe_on()
     p1, p2, d = entry(PROMOTE, "p1"), entry(PROMOTE, "p2"), entry(DELAY, "d")
     pipeline.take(deque([p1, p2, d]))
@@ -105,7 +105,7 @@ def test_auto_gives_up_a_command_that_is_not_there_and_runs_its_calls_as_scripts
 
 
 @pytest.mark.parametrize("error", [UNKNOWN, FORBIDDEN], ids=["unknown", "forbidden"])
-def test_wire_6_tells_the_caller_that_a_command_is_not_there(error: bytes) -> None:
+def test_wire_6_returns_unknown_or_denied_command_errors_to_the_caller(error: bytes) -> None:
     pipeline = pipe_on(falls_back=False)
     pipeline.take(deque([entry(PROMOTE, "p")]))
     [(_, text)] = answers(pipeline, error)
@@ -113,7 +113,7 @@ def test_wire_6_tells_the_caller_that_a_command_is_not_there(error: bytes) -> No
     assert not pipeline.to_resend
 
 
-def test_refusals_of_a_native_command_and_unknown_plain_commands_reach_the_caller() -> None:
+def test_ordinary_errors_reach_the_caller_without_a_fallback() -> None:
     pipeline = pipe_on()
     pipeline.take(deque([entry(DELAY, "d"), entry(None, "g"), entry(CLAIM, "c"), entry(DELAY, "k")]))
     texts = ["EMQSTATE delay not active", "ERR unknown command 'GET'", "EMQSTATE x not native", "ERR x not native"]
@@ -121,7 +121,7 @@ def test_refusals_of_a_native_command_and_unknown_plain_commands_reach_the_calle
     assert [text for _, text in found] == texts
 
 
-def test_a_caller_that_left_before_its_script_was_sent_is_not_run() -> None:
+def test_cancelled_call_is_not_resent_as_a_script() -> None:
     pipeline = pipe_on()
     p = entry(PROMOTE, "p")
     pipeline.take(deque([p]))
@@ -134,7 +134,7 @@ def test_a_caller_that_left_before_its_script_was_sent_is_not_run() -> None:
 OFTEN = frozenset({PROMOTE, CLAIM})
 
 
-def test_claims_that_a_queue_has_left_to_the_script_go_there_at_once_and_are_tried_again_later() -> None:
+def test_claims_use_the_script_after_a_fallback_and_retry_native_later() -> None:
     pipeline = pipe_on(OFTEN)
     pipeline.take(deque([entry(CLAIM, "c")]))
     answers(pipeline, LANE)
@@ -151,7 +151,7 @@ def test_claims_that_a_queue_has_left_to_the_script_go_there_at_once_and_are_tri
     assert pipeline.take(deque([other])) == packed(other, native=True)
 
 
-def test_another_queue_is_not_held_to_it() -> None:
+def test_fallback_in_one_queue_does_not_affect_another() -> None:
     pipeline = pipe_on(OFTEN)
     pipeline.take(deque([entry(CLAIM, "c")]))
     answers(pipeline, LANE)
@@ -165,14 +165,14 @@ def test_another_queue_is_not_held_to_it() -> None:
 # The order of a queue's calls
 
 
-def test_what_may_be_left_goes_as_the_script_where_its_queue_goes_on() -> None:
+def test_call_that_may_fall_back_is_sent_as_a_script_if_same_queue_calls_follow() -> None:
     pipeline = pipe_on()
     pipeline.apply_terms(ConnectionTerms(Limits(), NATIVE, falls_back=True, loaded=(PROMOTE, CLAIM)))
     p, c, d = entry(PROMOTE, "p", ordered=True), entry(CLAIM, "c", ordered=True), entry(DELAY, "d", ordered=True)
     assert pipeline.take(deque([p, c, d])) == packed(p, native=False) + packed(c, native=False) + packed(d, native=True)
 
 
-def test_behind_what_may_be_left_its_queue_waits_for_the_answer_and_others_do_not() -> None:
+def test_call_that_may_fall_back_delays_only_calls_of_its_own_queue() -> None:
     pipeline = pipe_on()
     p, get = entry(PROMOTE, "p", ordered=True), entry(None, "get", ordered=True)
     assert pipeline.take(deque([p])) == packed(p, native=True)
@@ -189,7 +189,7 @@ def test_behind_what_may_be_left_its_queue_waits_for_the_answer_and_others_do_no
     assert pipeline.take(waiting) == get.packed
 
 
-def test_a_script_that_has_run_holds_nobody_up_until_the_server_has_lost_it() -> None:
+def test_script_known_to_be_loaded_delays_no_calls_until_noscript() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
 
     def round_trip() -> list[PendingCall[Waiter]]:
@@ -209,7 +209,7 @@ def test_a_script_that_has_run_holds_nobody_up_until_the_server_has_lost_it() ->
     assert pipeline.take(last) == pack(raw("GET", "emq:{q}:last"))
 
 
-def test_what_minds_no_order_neither_waits_nor_is_waited_for() -> None:
+def test_unordered_calls_neither_wait_nor_delay_others() -> None:
     pipeline = pipe_on()
     p, get = entry(PROMOTE, "p"), entry(None, "get", ordered=True)
     assert pipeline.take(deque([p, get])) == packed(p, native=True) + get.packed

@@ -49,7 +49,7 @@ def loads(server: Server) -> int:
         return client.calls().get("script|load", 0)
 
 
-def test_one_load_serves_a_whole_round_trip(server: Server, queue: str, run_many: RunMany) -> None:
+def test_script_is_loaded_once_per_round_trip(server: Server, queue: str, run_many: RunMany) -> None:
     run_many(server, [])
     before = loads(server)
     assert run_many(server, [count(queue) for _ in range(500)]) == list(range(1, 501))
@@ -83,7 +83,7 @@ def test_a_flush_in_the_middle_of_a_round_trip_runs_nothing_twice(
     assert notes(server, queue) == "123p4123p4"
 
 
-def test_many_flushes_among_many_calls(server: Server, queue: str, run_many: RunMany) -> None:
+def test_every_call_runs_once_despite_many_script_flushes(server: Server, queue: str, run_many: RunMany) -> None:
     calls: list[Call[Any]] = []
     for i in range(400):
         calls.append(count(queue, f"n{i}"))
@@ -105,7 +105,7 @@ def test_a_script_that_does_not_compile_fails_with_the_server_s_message(
     assert good == 1
 
 
-async def test_what_is_submitted_meanwhile_does_not_overtake(server: Server, queue: str) -> None:
+async def test_newer_call_does_not_overtake_calls_resent_after_noscript(server: Server, queue: str) -> None:
     async with aconnect(server.url) as conn:
 
         def on_first_answer(_: object) -> None:
@@ -119,7 +119,7 @@ async def test_what_is_submitted_meanwhile_does_not_overtake(server: Server, que
         assert await conn.execute("GET", key(queue, "notes")) == b".def"
 
 
-async def test_a_round_trip_after_a_flush_by_somebody_else(server: Server, queue: str) -> None:
+async def test_calls_succeed_after_another_client_flushes_scripts(server: Server, queue: str) -> None:
     async with aconnect(server.url) as conn:
         with server.client() as other:
             for i in range(1, 21):
@@ -127,7 +127,7 @@ async def test_a_round_trip_after_a_flush_by_somebody_else(server: Server, queue
                 assert await conn.run(count(queue)) == i
 
 
-def test_a_cancelled_caller_s_script_is_not_sent_again(server: Server, queue: str) -> None:
+def test_cancelled_call_is_not_resent_after_noscript(server: Server, queue: str) -> None:
     async def run() -> None:
         async with aconnect(server.url) as conn:
             gone = conn.submit(count(queue, "gone"))

@@ -79,7 +79,7 @@ DO_NOT_WAIT = {
 }
 
 
-def test_every_script_that_writes_waits_or_has_a_reason_not_to() -> None:
+def test_every_writing_script_waits_for_replicas_or_is_listed_as_exempt() -> None:
     flags = {name: path.read_bytes().splitlines()[0] for name, path in SCRIPTS.items()}
     writing = {name for name in flags if b"no-writes" not in flags[name]}
     assert flags.keys() >= replication.REPLICATED
@@ -87,7 +87,7 @@ def test_every_script_that_writes_waits_or_has_a_reason_not_to() -> None:
 
 
 @pytest.mark.slow
-def test_a_packed_call_and_a_joined_one_wait_too(three: SentinelServers, queue: str) -> None:
+def test_packed_enqueue_many_and_complete_and_claim_wait_for_replicas(three: SentinelServers, queue: str) -> None:
     with connect(three.url + PATIENT, replicas=2, patience=0) as conn, frozen(three.nodes[1]):
         packed = jobs.enqueue_many(queue, [(conn.mint(), b"")] * 2_000)
         assert packed.words()[0] == "EVAL"
@@ -96,7 +96,9 @@ def test_a_packed_call_and_a_joined_one_wait_too(three: SentinelServers, queue: 
                 conn.run(call)
 
 
-def test_a_send_with_a_key_can_be_repeated_until_it_is_confirmed(three: SentinelServers, queue: str) -> None:
+def test_throttled_enqueue_retried_after_replication_error_returns_the_same_job(
+    three: SentinelServers, queue: str
+) -> None:
     with (
         EchoMQ(three.url + PATIENT, replicas=2, patience=0, default_queue=queue) as hasty,
         EchoMQ(three.url + PATIENT, replicas=2, patience=50, default_queue=queue) as patient,
@@ -110,7 +112,7 @@ def test_a_send_with_a_key_can_be_repeated_until_it_is_confirmed(three: Sentinel
         assert again.enqueue().id == raised.value.id
 
 
-def test_no_kind_of_send_is_confirmed_without_the_replicas(three: SentinelServers, queue: str) -> None:
+def test_every_kind_of_enqueue_fails_without_replica_confirmation(three: SentinelServers, queue: str) -> None:
     with EchoMQ(three.url + PATIENT, replicas=2, patience=0, default_queue=queue) as mq, frozen(three.nodes[2]):
         send, other = mq.job(name="send")(lambda: None), mq.job(name="other", queue=f"{queue}-2")(lambda: None)
 
@@ -141,7 +143,7 @@ def test_no_kind_of_send_is_confirmed_without_the_replicas(three: SentinelServer
 
 
 @pytest.mark.parametrize("elsewhere", ["", "-2"])
-def test_the_last_stored_part_of_a_flow_waits(three: SentinelServers, queue: str, elsewhere: str) -> None:
+def test_last_stored_part_of_a_flow_waits_for_replicas(three: SentinelServers, queue: str, elsewhere: str) -> None:
     """Otherwise the next call could go to a new primary, which would not know of the flow."""
     with connect(three.url + PATIENT, replicas=2, patience=0) as conn, frozen(three.nodes[2]):
         children = tuple(flows.Node(queue + elsewhere, conn.mint(), b"") for _ in range(120))
@@ -154,7 +156,7 @@ def test_the_last_stored_part_of_a_flow_waits(three: SentinelServers, queue: str
                 conn.run(call)
 
 
-async def test_a_send_waits_for_a_late_replica_while_reads_go_on(three: SentinelServers, queue: str) -> None:
+async def test_enqueue_waits_for_a_lagging_replica_without_blocking_reads(three: SentinelServers, queue: str) -> None:
     primary, _, late = three.nodes
     async with EchoMQ(three.url + PATIENT, replicas=2, patience=50, default_queue=queue) as mq:
         send = mq.job(name="send")(lambda: None)
@@ -168,7 +170,7 @@ async def test_a_send_waits_for_a_late_replica_while_reads_go_on(three: Sentinel
         assert all(has(late, queue, job.id) for job in await asyncio.gather(*sending))
 
 
-def test_a_round_trip_has_one_wait(three: SentinelServers, queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_round_trip_sends_one_wait_command(three: SentinelServers, queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replication, "_WAIT_S", 10)
     with connect(three.url + PATIENT, replicas=2) as conn:
         waits = calls_of("wait", three.primary)
@@ -179,7 +181,7 @@ def test_a_round_trip_has_one_wait(three: SentinelServers, queue: str, monkeypat
         assert all(has(node, queue, job_id) for node in three.nodes)
 
 
-def test_a_repeat_waits_for_its_first_run(three: SentinelServers, queue: str) -> None:
+def test_duplicate_enqueue_waits_for_the_original_to_replicate(three: SentinelServers, queue: str) -> None:
     url = three.url + PATIENT
     with connect(url) as first, connect(f"{url}&replicas=2", patience=0, lease_node=False) as second:
         call = jobs.enqueue(queue, first.mint(), b"")
@@ -190,7 +192,9 @@ def test_a_repeat_waits_for_its_first_run(three: SentinelServers, queue: str) ->
                 second.run(call)
 
 
-def test_a_finished_job_without_a_result_is_not_sent_twice(three: SentinelServers, queue: str) -> None:
+def test_lost_enqueue_reply_does_not_duplicate_a_finished_job_without_a_result(
+    three: SentinelServers, queue: str
+) -> None:
     runs: list[int] = []
     with (
         Proxy(three.primary) as proxy,
@@ -205,7 +209,7 @@ def test_a_finished_job_without_a_result_is_not_sent_twice(three: SentinelServer
     assert runs == [1, 1]
 
 
-async def test_a_completion_counts_once_the_replicas_have_it(three: SentinelServers, queue: str) -> None:
+async def test_completion_counts_only_after_replicas_confirm(three: SentinelServers, queue: str) -> None:
     primary, runs, may_end = three.primary, list[int](), asyncio.Event()
     async with EchoMQ(three.url + PATIENT, replicas=2, patience=30, default_queue=queue) as mq:
 
@@ -232,7 +236,9 @@ async def test_a_completion_counts_once_the_replicas_have_it(three: SentinelServ
 
 
 @pytest.mark.parametrize("for_batches", [False, True])
-def test_a_claim_waits_only_for_jobs_and_never_loses_them(three: SentinelServers, queue: str, for_batches) -> None:
+def test_claim_waits_for_replicas_only_if_nonempty_and_still_returns_its_jobs(
+    three: SentinelServers, queue: str, for_batches
+) -> None:
     primary, claim = three.primary, jobs.claim_many(queue, 1, lease_ms=300)
     claim = with_default_weight(claim, 5) if for_batches else claim
     with connect(three.url + PATIENT, replicas=2, patience=30) as conn:
@@ -246,7 +252,7 @@ def test_a_claim_waits_only_for_jobs_and_never_loses_them(three: SentinelServers
 
 
 @pytest.mark.slow
-async def test_a_worker_starts_no_job_that_the_next_primary_may_lack(
+async def test_worker_does_not_start_an_unreplicated_job(
     start_sentinels: Callable[..., SentinelServers], queue: str
 ) -> None:
     servers, runs = start_sentinels(sentinels=0), list[int]()
@@ -268,7 +274,7 @@ async def test_a_worker_starts_no_job_that_the_next_primary_may_lack(
 
 
 @pytest.mark.slow
-async def test_a_send_that_waits_goes_on_to_the_new_primary(
+async def test_enqueue_waiting_for_replicas_continues_on_the_new_primary(
     start_sentinels: Callable[..., SentinelServers], three: SentinelServers, queue: str
 ) -> None:
     old, replica = start_sentinels(sentinels=0).nodes
@@ -299,7 +305,7 @@ async def test_each_node_of_a_cluster_waits_for_its_own_replica(cluster: Cluster
                         await conn.run(call)
 
 
-def test_more_replicas_than_are_waited_for_get_one_warning(
+def test_replicas_option_below_the_actual_count_warns_once(
     three: SentinelServers, caplog: pytest.LogCaptureFixture
 ) -> None:
     for replicas in (2, 1, 1):
@@ -307,14 +313,14 @@ def test_more_replicas_than_are_waited_for_get_one_warning(
     assert caplog.text.count("has 2 replicas, but replicas=") == 1
 
 
-def test_a_server_without_replicas_is_not_waited_for(start_server: Callable[..., Server]) -> None:
+def test_server_without_replicas_raises_replication_error_at_once(start_server: Callable[..., Server]) -> None:
     with EchoMQ(start_server().url + PATIENT, replicas=1, patience=600) as mq:
         send = mq.job(name="send")(lambda: None)
         with pytest.raises(ReplicationError, match="has no replica: give it 1, or leave out replicas=1"):
             send.enqueue()
 
 
-def test_a_user_who_may_not_wait_is_told(three: SentinelServers, queue: str) -> None:
+def test_denied_wait_command_returns_a_clear_replication_error(three: SentinelServers, queue: str) -> None:
     three.primary.execute("ACL", "SETUSER", "ann", "on", "nopass", "~*", "+@all", "-wait")
     with connect(three.url.replace("//", "//ann@") + PATIENT, replicas=2, patience=600) as conn:
         (error,) = conn.run_many([jobs.enqueue(queue, conn.mint(), b"")])
@@ -322,7 +328,7 @@ def test_a_user_who_may_not_wait_is_told(three: SentinelServers, queue: str) -> 
     assert "needs the commands EVAL and WAIT" in str(error)
 
 
-def test_the_embedded_server_has_none_but_tests_need_none(server: Server) -> None:
+def test_replicas_option_is_rejected_when_embedded_but_ignored_in_testing(server: Server) -> None:
     with EchoMQ(replicas=1) as mq:
         send = mq.job(name="send")(lambda: None)
         with pytest.raises(InvalidInputError, match="the embedded server has none"):
@@ -332,7 +338,7 @@ def test_the_embedded_server_has_none_but_tests_need_none(server: Server) -> Non
 
 
 @pytest.mark.parametrize("replicas", [-1, True, "all", 1.5])
-def test_replicas_is_a_whole_number(replicas: Any) -> None:
+def test_replicas_option_must_be_a_non_negative_integer(replicas: Any) -> None:
     with pytest.raises(InvalidInputError, match="replicas"):
         EchoMQ(replicas=replicas)
     with pytest.raises(InvalidInputError, match="replicas"):

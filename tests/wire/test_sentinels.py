@@ -47,7 +47,7 @@ def refusal(url: str) -> ConnectError:
     return first.value
 
 
-def test_an_app_runs_by_its_url_alone(guarded: SentinelServers, queue: str) -> None:
+def test_app_runs_jobs_with_only_a_sentinel_url(guarded: SentinelServers, queue: str) -> None:
     with EchoMQ(f"{guarded.url}/3{LOGIN}", default_queue=queue) as mq:
         job = mq.job(name="answer")(lambda: 42).enqueue()
         burst(mq)
@@ -56,14 +56,14 @@ def test_an_app_runs_by_its_url_alone(guarded: SentinelServers, queue: str) -> N
     assert "db3" in guarded.primary.info("keyspace")
 
 
-def test_a_user_needs_no_more_than_the_one_question(guarded: SentinelServers) -> None:
+def test_sentinel_user_needs_only_get_master_addr_by_name(guarded: SentinelServers) -> None:
     for sentinel in guarded.sentinels:
         sentinel.execute("ACL", "SETUSER", "ann", "on", ">own", "+sentinel|get-master-addr-by-name")
     with connect(f"{guarded.url}{PATIENT}&sentinel_username=ann&sentinel_password=own") as conn:
         assert conn.execute("PING") == b"PONG"
 
 
-def test_each_mistake_is_named_and_not_waited_out(guarded: SentinelServers) -> None:
+def test_configuration_mistakes_raise_specific_errors_and_are_not_outages(guarded: SentinelServers) -> None:
     for url, says in {
         f"{guarded.url}x{LOGIN}": "knows no service of that name (it knows 'main')",
         f"{guarded.url}{PATIENT}": "add ?sentinel_password=",
@@ -77,20 +77,20 @@ def test_each_mistake_is_named_and_not_waited_out(guarded: SentinelServers) -> N
         assert not is_outage(error)
 
 
-def test_tls_to_a_plain_sentinel_names_the_option(guarded: SentinelServers) -> None:
+def test_tls_to_a_plain_sentinel_suggests_sentinel_ssl_false(guarded: SentinelServers) -> None:
     error = refusal(f"valkeys+sentinel://{guarded.sentinels[0].address}/main?connect_timeout=10")
     assert "does not use TLS: add sentinel_ssl=false" in str(error)
     assert not is_outage(error)
 
 
-def test_sentinels_that_are_away_are_worth_waiting_for() -> None:
+def test_unreachable_sentinels_count_as_an_outage() -> None:
     with reserved_port() as port:
         error = refusal(f"valkey+sentinel://127.0.0.1:{port}/main")
     assert f"no Sentinel of 'main' answers: 127.0.0.1:{port}" in str(error)
     assert is_outage(error)
 
 
-async def test_dead_and_frozen_sentinels_are_passed_over(start_sentinels: Callable[..., SentinelServers]) -> None:
+async def test_dead_and_frozen_sentinels_are_skipped(start_sentinels: Callable[..., SentinelServers]) -> None:
     servers = start_sentinels(replicas=0)
     dead, frozen, last = servers.sentinels
     dead.kill9()
@@ -103,7 +103,7 @@ async def test_dead_and_frozen_sentinels_are_passed_over(start_sentinels: Callab
             assert to_the_last_known_primary.execute("PING") == b"PONG"
 
 
-async def test_the_loop_runs_while_a_sentinel_is_asked(guarded: SentinelServers) -> None:
+async def test_querying_a_sentinel_does_not_block_the_event_loop(guarded: SentinelServers) -> None:
     only = guarded.sentinels[0]
     only.freeze()
     asyncio.get_running_loop().call_later(0.4, only.thaw)
@@ -111,7 +111,7 @@ async def test_the_loop_runs_while_a_sentinel_is_asked(guarded: SentinelServers)
         assert await conn.execute("PING") == b"PONG"
 
 
-def test_a_sentinel_that_names_a_dead_primary_is_not_the_last_word(
+def test_other_sentinels_are_queried_when_one_reports_a_dead_primary(
     guarded: SentinelServers, start_sentinels: Callable[..., SentinelServers], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.wire.sentinels._BRIEF_S", 10)  # or the others, if they are slow, count as away
@@ -124,7 +124,7 @@ def test_a_sentinel_that_names_a_dead_primary_is_not_the_last_word(
 
 
 @pytest.mark.slow
-async def test_every_connection_leaves_an_old_primary_that_says_nothing(
+async def test_all_connections_follow_a_failover_from_a_frozen_primary(
     start_sentinels: Callable[..., SentinelServers], queue: str
 ) -> None:
     servers = start_sentinels(sentinels=1)
@@ -179,7 +179,7 @@ def test_a_process_has_one_listener_until_its_last_connector_closes(guarded: Sen
     wait_until(lambda: not listeners(guarded))
 
 
-async def test_closing_while_the_sentinels_are_asked_logs_no_traceback(caplog: pytest.LogCaptureFixture) -> None:
+async def test_cancelling_connect_during_a_sentinel_query_logs_no_traceback(caplog: pytest.LogCaptureFixture) -> None:
     async def give_up() -> None:
         with socket.create_server(("127.0.0.1", 0)) as silent:
             silent.settimeout(stretched(40))  # the deadline cannot end a thread
@@ -197,7 +197,7 @@ async def test_closing_while_the_sentinels_are_asked_logs_no_traceback(caplog: p
 
 
 @pytest.mark.slow
-async def test_a_new_program_waits_for_a_primary_that_has_just_died(
+async def test_first_enqueue_waits_for_a_killed_primary_to_restart(
     start_sentinels: Callable[..., SentinelServers],
 ) -> None:
     servers = start_sentinels(replicas=0, sentinels=1)

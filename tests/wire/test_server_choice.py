@@ -32,7 +32,9 @@ def choose(**options: Any) -> None:
     ("variable", "options"),
     [("REDIS_URL", {}), ("VALKEY_URL", {}), ("ECHOMQ_URL", {"durable": True}), ("ECHOMQ_URL", {"home": ".echomq"})],
 )
-def test_the_server_and_an_unused_url_are_named_once(shop, monkeypatch, caplog, variable, options) -> None:
+def test_embedded_server_notice_names_the_folder_and_ignored_url_variable_once(
+    shop, monkeypatch, caplog, variable, options
+) -> None:
     monkeypatch.setenv(variable, f"unix://{shop}/secret")
     choose(**options)
     choose(**options)
@@ -41,20 +43,20 @@ def test_the_server_and_an_unused_url_are_named_once(shop, monkeypatch, caplog, 
     assert "secret" not in said
 
 
-def test_nothing_is_said_to_whoever_asked_for_it(caplog) -> None:
+def test_explicitly_chosen_embedded_server_logs_no_notice(caplog) -> None:
     choose(embedded=True)
     choose(home="data")
     assert not caplog.messages
 
 
-def test_it_is_said_though_the_logger_is_disabled(shop, monkeypatch, capsys) -> None:
+def test_embedded_server_notice_goes_to_stderr_when_the_logger_is_disabled(shop, monkeypatch, capsys) -> None:
     monkeypatch.setattr(logging.getLogger("echomq"), "disabled", True)
     choose()
     assert str(shop) in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("value", ["0", "false", "maybe"])
-def test_it_can_be_turned_off(shop, monkeypatch, value) -> None:
+def test_embedded_server_can_be_disabled_by_option_or_environment(shop, monkeypatch, value) -> None:
     with pytest.raises(InvalidInputError, match=r"embedded=False.*ECHOMQ_URL"):
         EchoMQ(embedded=False).connection()
     monkeypatch.setenv("ECHOMQ_EMBEDDED", value)
@@ -67,13 +69,13 @@ def test_it_can_be_turned_off(shop, monkeypatch, value) -> None:
     assert not list(shop.iterdir())
 
 
-def test_a_look_creates_nothing(shop) -> None:
+def test_read_only_command_creates_no_embedded_server_folder(shop) -> None:
     with pytest.raises(EmbeddedServerError, match=f"no embedded server in {shop}"), connected(None):
         pass
     assert not list(shop.iterdir())
 
 
-def test_a_folder_above_counts_only_once_it_holds_data(monkeypatch, caplog, capsys) -> None:
+def test_folder_in_a_parent_directory_is_used_only_if_it_holds_data(monkeypatch, caplog, capsys) -> None:
     with embedded.folder(".echomq") as above:
         blog = above.parent / "blog"
         blog.mkdir()

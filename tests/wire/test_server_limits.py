@@ -54,7 +54,7 @@ def by_both(url: str, calls: Iterable[Call[Any]], **options: float) -> list[list
     return [outcomes, asyncio.run(awaited())]
 
 
-def test_a_payload_above_the_server_s_limit_is_refused_alone(start_server: StartServer, queue: str) -> None:
+def test_oversized_payload_fails_only_its_own_call(start_server: StartServer, queue: str) -> None:
     server = start_server(options=LOW)
     calls = [count(queue), jobs.enqueue(queue, ID, b"x" * (3 * MIB)), count(queue)]
     for turn, (first, refused, last) in enumerate(by_both(server.url, calls)):
@@ -64,7 +64,9 @@ def test_a_payload_above_the_server_s_limit_is_refused_alone(start_server: Start
             assert fragment in str(refused)
 
 
-async def test_a_call_alone_raises_it_on_both_connectors(start_server: StartServer, queue: str) -> None:
+async def test_oversized_call_raises_payload_too_large_on_both_connectors(
+    start_server: StartServer, queue: str
+) -> None:
     server = start_server(options=LOW)
     with connect(server.url) as blocking, pytest.raises(PayloadTooLargeError):
         blocking.run(store(queue, 2 * MIB))
@@ -75,7 +77,7 @@ async def test_a_call_alone_raises_it_on_both_connectors(start_server: StartServ
             await conn.execute("SET", "k", "ä" * MIB)
 
 
-def test_one_of_many_payloads_is_named_by_its_job(start_server: StartServer, queue: str) -> None:
+def test_enqueue_many_error_names_the_job_with_the_oversized_payload(start_server: StartServer, queue: str) -> None:
     server = start_server(options=LOW)
     ids = [ID[:-1] + end for end in "ABC"]
     batch = jobs.enqueue_many(queue, [(ids[0], b"x"), (ids[1], b"x" * (MIB + 1)), (ids[2], b"x")])
@@ -86,20 +88,20 @@ def test_one_of_many_payloads_is_named_by_its_job(start_server: StartServer, que
         assert client.execute("KEYS", "emq:*") == []
 
 
-def test_the_limit_itself_is_taken(start_server: StartServer, queue: str) -> None:
+def test_payload_exactly_at_the_limit_is_accepted(start_server: StartServer, queue: str) -> None:
     server = start_server(options=LOW)
     for taken, refused in by_both(server.url, [store(queue, MIB), store(queue, MIB + 1)]):
         assert taken == b"OK"
         assert isinstance(refused, PayloadTooLargeError)
 
 
-def test_many_arguments_below_the_limit_may_be_above_it_together(start_server: StartServer, queue: str) -> None:
+def test_size_limit_applies_per_argument_not_per_call(start_server: StartServer, queue: str) -> None:
     server = start_server(options=LOW)
     words = Call("many", (key(queue),), ("x" * MIB,) * 3, lambda reply: reply, command="EXISTS")
     assert by_both(server.url, [words]) == [[0], [0]]
 
 
-def test_a_string_that_the_server_s_buffer_cannot_hold_is_refused_too(start_server: StartServer, queue: str) -> None:
+def test_argument_above_client_query_buffer_limit_is_rejected(start_server: StartServer, queue: str) -> None:
     server = start_server(options=NARROW)
     for taken, refused in by_both(server.url, [store(queue, MIB - 2), store(queue, MIB - 1)]):
         assert taken == b"OK"
@@ -107,7 +109,7 @@ def test_a_string_that_the_server_s_buffer_cannot_hold_is_refused_too(start_serv
         assert "1,048,574 (client-query-buffer-limit)" in str(refused)
 
 
-async def test_each_connection_learns_the_limit_of_its_server(start_server: StartServer, queue: str) -> None:
+async def test_limits_are_read_again_on_reconnect(start_server: StartServer, queue: str) -> None:
     server = start_server()
     async with aconnect(server.url) as conn:
         with connect(server.url) as blocking, server.client() as client:
@@ -124,7 +126,7 @@ async def test_each_connection_learns_the_limit_of_its_server(start_server: Star
                 blocking.run(store(queue, 2 * MIB))
 
 
-def test_a_server_that_does_not_tell_is_taken_for_an_ordinary_one_and_asked_once(start_server: StartServer) -> None:
+def test_denied_config_get_means_default_limits_and_is_not_retried(start_server: StartServer) -> None:
     server = start_server()
 
     def refusals() -> int:
@@ -154,14 +156,14 @@ def test_a_server_that_does_not_tell_is_taken_for_an_ordinary_one_and_asked_once
         ),
     ],
 )
-def test_limits_are_read_as_the_server_reports_them(answer: dict[Reply, Reply], expected: Limits) -> None:
+def test_limits_are_parsed_from_the_config_get_reply(answer: dict[Reply, Reply], expected: Limits) -> None:
     assert server_limits.read(parse_url("valkey://h"), answer) == expected
 
 
 # Flights
 
 
-def test_a_server_that_lets_clients_wait_is_not_flooded(start_server: StartServer, queue: str) -> None:
+def test_run_many_does_not_overflow_the_query_buffer_of_a_paused_server(start_server: StartServer, queue: str) -> None:
     """A paused server goes on reading, up to its query buffer's limit, and then closes the connection."""
     server = start_server(options=NARROW)
     calls = [store(queue, 100_000, f"n{i}") for i in range(50)]
@@ -179,7 +181,7 @@ def test_a_server_that_lets_clients_wait_is_not_flooded(start_server: StartServe
         assert conn.run_many(calls) == [b"OK"] * 50
 
 
-def test_what_waited_for_the_connection_surely_never_ran(start_server: StartServer, queue: str) -> None:
+def test_calls_reported_as_not_sent_never_ran(start_server: StartServer, queue: str) -> None:
     server = start_server(options=NARROW)
     with connect(server.url, call_timeout=0.2, timeout=1, connect_timeout=30, lease_node=False) as conn:
         server.freeze()

@@ -42,7 +42,7 @@ async def texts(subscription: AsyncSubscription, number: int) -> list[str]:
     return out
 
 
-async def test_messages_come_between_replies_on_one_connection(server: Server, queue: str) -> None:
+async def test_messages_and_replies_interleave_on_one_connection(server: Server, queue: str) -> None:
     channel = f"emq:{{{queue}}}:events"
     async with aconnect(server.url) as conn, conn.subscribe(channel) as subscription:
         for i in range(1, 51):
@@ -51,7 +51,7 @@ async def test_messages_come_between_replies_on_one_connection(server: Server, q
         assert await texts(subscription, 50) == [str(i) for i in range(1, 51)]
 
 
-async def test_iterating_alone_subscribes_and_leaving_unsubscribes(server: Server, queue: str) -> None:
+async def test_iteration_subscribes_and_breaking_out_unsubscribes(server: Server, queue: str) -> None:
     async with aconnect(server.url) as conn:
         seen: list[Message] = []
 
@@ -71,7 +71,7 @@ async def test_iterating_alone_subscribes_and_leaving_unsubscribes(server: Serve
         assert await conn.execute("PING") == b"PONG"
 
 
-async def test_two_readers_of_one_channel(server: Server, queue: str) -> None:
+async def test_two_subscriptions_to_one_channel_receive_messages_independently(server: Server, queue: str) -> None:
     async with aconnect(server.url) as conn:
         async with conn.subscribe(queue) as one:
             async with conn.subscribe(queue) as two:
@@ -94,7 +94,7 @@ async def test_a_subscription_survives_a_killed_connection(server: Server, queue
             assert await conn.execute("PING") == b"PONG"
 
 
-async def test_a_subscription_survives_the_server_s_death(start_server: StartServer, queue: str) -> None:
+async def test_subscription_survives_a_server_restart(start_server: StartServer, queue: str) -> None:
     server = start_server()
     async with aconnect(server.url, timeout=0.5, connect_timeout=30) as conn, conn.subscribe(queue) as subscription:
         await asyncio.to_thread(server.kill9)
@@ -105,7 +105,7 @@ async def test_a_subscription_survives_the_server_s_death(start_server: StartSer
         assert await texts(subscription, 1) == ["back"]
 
 
-async def test_a_slow_reader_keeps_the_newest_and_knows_how_many_it_lost(server: Server, queue: str) -> None:
+async def test_full_buffer_keeps_the_newest_messages_and_counts_dropped_ones(server: Server, queue: str) -> None:
     async with aconnect(server.url) as conn, conn.subscribe(queue, buffer=10) as subscription:
         publish(server, queue, *map(str, range(100)))
         await until(lambda: subscription.dropped == 90)
@@ -125,7 +125,9 @@ async def test_closing_the_connector_ends_the_iteration(server: Server, queue: s
     assert [message.data for message in await reading] == [b"last"]
 
 
-async def test_a_channel_without_rights_is_refused_and_spoils_nothing(start_server: StartServer, queue: str) -> None:
+async def test_denied_channel_raises_noperm_and_leaves_the_connector_usable(
+    start_server: StartServer, queue: str
+) -> None:
     server = start_server()
     with server.client() as client:
         client.execute("ACL", "SETUSER", "ann", "on", ">pw", "~*", "+@all", "resetchannels", "&open")
@@ -139,7 +141,7 @@ async def test_a_channel_without_rights_is_refused_and_spoils_nothing(start_serv
         assert await conn.run(count(queue)) == 1
 
 
-async def test_a_cancelled_reader_misses_nothing(server: Server, queue: str) -> None:
+async def test_cancelled_get_loses_no_message(server: Server, queue: str) -> None:
     async with aconnect(server.url) as conn, conn.subscribe(queue) as subscription:
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(0.05):
@@ -149,7 +151,7 @@ async def test_a_cancelled_reader_misses_nothing(server: Server, queue: str) -> 
 
 
 @pytest.mark.parametrize("channels", [(), ("a", 1), ("",)])
-async def test_channels_are_names(server: Server, channels: tuple[str, ...]) -> None:
+async def test_subscribe_rejects_invalid_channel_names(server: Server, channels: tuple[str, ...]) -> None:
     async with aconnect(server.url) as conn:
         with pytest.raises(InvalidInputError):
             conn.subscribe(*channels)
@@ -158,7 +160,7 @@ async def test_channels_are_names(server: Server, channels: tuple[str, ...]) -> 
 # Blocking
 
 
-def test_a_thread_reads_messages(server: Server, queue: str) -> None:
+def test_blocking_get_returns_messages_or_none_on_timeout(server: Server, queue: str) -> None:
     with connect(server.url) as conn, conn.subscribe(queue) as subscription:
         publish(server, queue, "a", "b")
         assert [subscription.get(timeout=40) for _ in range(2)] == [Message(queue, b"a"), Message(queue, b"b")]
@@ -177,7 +179,7 @@ def test_a_blocking_subscription_survives_a_killed_connection(server: Server, qu
             assert subscription.get(timeout=40) == Message(queue, f"m{turn}".encode())
 
 
-def test_a_blocking_subscription_waits_for_a_server_that_is_away(start_server: StartServer, queue: str) -> None:
+def test_blocking_subscription_survives_a_server_restart(start_server: StartServer, queue: str) -> None:
     server = start_server()
     with connect(server.url, timeout=0.3, connect_timeout=30) as conn, conn.subscribe(queue) as subscription:
         server.kill9()
@@ -189,7 +191,7 @@ def test_a_blocking_subscription_waits_for_a_server_that_is_away(start_server: S
         assert subscription.get(timeout=40) == Message(queue, b"back")
 
 
-def test_closing_the_connector_ends_a_thread_s_iteration(server: Server, queue: str) -> None:
+def test_closing_the_connector_ends_iteration_in_another_thread(server: Server, queue: str) -> None:
     conn = connect(server.url)
     seen: list[Message] = []
 

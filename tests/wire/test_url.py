@@ -51,7 +51,7 @@ from echomq.wire.url import TLS, Service, Target, parse_url
         ("rediss://?ssl_exclude_verify_flags=[VERIFY_X509_STRICT]", Target(tls=TLS(strict=False))),
     ],
 )
-def test_a_url_names_its_target(url: str, target: Target) -> None:
+def test_valid_urls_parse_to_the_expected_target(url: str, target: Target) -> None:
     assert parse_url(url) == target
 
 
@@ -65,7 +65,7 @@ def test_a_url_names_its_target(url: str, target: Target) -> None:
         "sentinel://:pw@a;sentinel://[::1]:7/main/2",
     ],
 )
-def test_the_sentinel_urls_of_other_libraries_mean_the_same(url: str) -> None:
+def test_sentinel_url_formats_of_other_libraries_parse_to_the_same_target(url: str) -> None:
     service = Service("main", (Target("a", 26379), Target("::1", 7)))
     assert parse_url(url) == Target("a", 26379, database=2, password="pw", service=service)
 
@@ -80,7 +80,7 @@ def test_the_sentinel_urls_of_other_libraries_mean_the_same(url: str) -> None:
         ("valkey+sentinel://a:1/m?sentinel_ssl=true", Target("a", 1, tls=TLS())),
     ],
 )
-def test_sentinels_have_their_own_access(url: str, sentinel: Target) -> None:
+def test_sentinels_have_separate_credentials_and_tls_settings(url: str, sentinel: Target) -> None:
     assert parse_url(url).service == Service("m", (sentinel,))
 
 
@@ -126,13 +126,13 @@ def test_sentinels_have_their_own_access(url: str, sentinel: Target) -> None:
         ("unix://relative/path", "is absolute"),
     ],
 )
-def test_anything_else_is_refused_and_named(url: str, says: str) -> None:
+def test_invalid_urls_are_rejected_with_the_reason(url: str, says: str) -> None:
     with pytest.raises(InvalidInputError) as refusal:
         parse_url(url)
     assert says in str(refusal.value)
 
 
-def test_only_a_text_is_a_url() -> None:
+def test_bytes_url_is_rejected() -> None:
     with pytest.raises(InvalidInputError, match="must be str, not bytes"):
         parse_url(b"valkey://h")  # type: ignore[arg-type]
 
@@ -175,14 +175,14 @@ def test_only_a_text_is_a_url() -> None:
         "sentinel://:hunter2@a;sentinel://:hunter2@b",
     ],
 )
-def test_a_refusal_never_shows_the_password(url: str) -> None:
+def test_url_errors_never_show_the_password(url: str) -> None:
     with pytest.raises(InvalidInputError) as refusal:
         parse_url(url)
     assert "ter2" not in str(refusal.value)
     assert "ter2" not in repr(refusal.value)
 
 
-def test_a_target_shows_no_password() -> None:
+def test_target_repr_hides_passwords() -> None:
     target = parse_url("valkey://ann:hunter2@[::1]:7")
     assert "hunter2" not in repr(target)
     assert target.address == "[::1]:7"
@@ -192,12 +192,12 @@ def test_a_target_shows_no_password() -> None:
     )
 
 
-def test_what_keeps_a_url_shows_no_password() -> None:
+def test_connection_factory_and_address_reprs_hide_passwords() -> None:
     url = "valkey+sentinel://:hunter2@h/m?sentinel_password=hunter2"
     assert "hunter2" not in repr((ConnectionFactory(url), Address("tasks:mq", server=(url, None))))
 
 
-def test_a_file_that_is_not_there_is_named() -> None:
+def test_error_names_the_missing_certificate_file() -> None:
     with pytest.raises(InvalidInputError, match=r"ssl_ca_certs='/no/such\.pem'"):
         TLS(ca_certs="/no/such.pem").context()
     with pytest.raises(InvalidInputError, match=r"ssl_certfile='/no/such\.pem'"):

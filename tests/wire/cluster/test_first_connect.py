@@ -43,31 +43,35 @@ def both_send(cluster: ClusterServers, url: str, **options: Any) -> None:
             assert primary.execute("ZCARD", keys(queue).pending) == before + 2
 
 
-def test_another_fence_is_found_from_any_node(cluster: ClusterServers) -> None:
+def test_version_fence_mismatch_is_detected_through_a_replica(cluster: ClusterServers) -> None:
     home = cluster.primary_of("emq")
     home.execute("SET", VERSION, "other")
     both_refuse(cluster.replicas_of(home)[0].tcp_url, FenceError, "'other'")
     home.execute("DEL", VERSION)
 
 
-def test_a_cluster_has_one_database(cluster: ClusterServers) -> None:
+def test_cluster_url_with_a_nonzero_database_raises_connect_error(cluster: ClusterServers) -> None:
     both_refuse(f"{cluster.url}/3", ConnectError, "a cluster has only database 0")
 
 
-def test_wire_6_gets_scripts_and_one_warning(cluster: ClusterServers, caplog: pytest.LogCaptureFixture) -> None:
+def test_wire_6_falls_back_to_scripts_on_a_cluster_and_warns_once(
+    cluster: ClusterServers, caplog: pytest.LogCaptureFixture
+) -> None:
     url = f"{cluster.url}?wire=6&connect_timeout=48"
     with connect(url) as first, connect(url) as second:
         assert first.wire == second.wire == 4
     assert caplog.text.count("leave out wire=6") == 1
 
 
-def test_several_hosts_must_be_a_cluster(start_server: Callable[..., Server]) -> None:
+def test_url_with_several_hosts_is_rejected_for_a_non_cluster_server(start_server: Callable[..., Server]) -> None:
     address = f"127.0.0.1:{start_server(tcp=True).port}"
     both_refuse(f"valkey://{address},{address}", ConnectError, "is not in cluster mode, but the URL names several")
 
 
 @pytest.mark.parametrize("less", [(), ("-cluster",)], ids=["advised", "without the map"])
-def test_a_restricted_user_with_a_password_function(cluster: ClusterServers, less: tuple[str, ...]) -> None:
+def test_restricted_acl_user_with_a_password_function_can_enqueue(
+    cluster: ClusterServers, less: tuple[str, ...]
+) -> None:
     url = f"valkey://mail@{cluster.nodes[0].address}"
     for node in cluster.nodes:
         node.execute(*acl_advice(parse_url(url)).split()[1:], "on", ">token", *less)
@@ -79,7 +83,9 @@ def test_a_restricted_user_with_a_password_function(cluster: ClusterServers, les
 @pytest.mark.extra
 @pytest.mark.skipif(find_binary(Kind.REDIS) is None, reason="no Redis here, the one server built with TLS")
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl here to make certificates")
-def test_what_the_nodes_announce(start_cluster: Callable[..., ClusterServers], tmp_path: Path) -> None:
+def test_tls_connect_follows_announced_addresses_and_reports_an_unreachable_one(
+    start_cluster: Callable[..., ClusterServers], tmp_path: Path
+) -> None:
     authority = Authority(tmp_path)
     authority.found()
     authority.sign("server", "DNS:localhost")
@@ -100,7 +106,7 @@ def test_what_the_nodes_announce(start_cluster: Callable[..., ClusterServers], t
 @pytest.mark.extra
 @pytest.mark.skipif(find_binary(Kind.REDIS) is None, reason="no Redis here, the one server built with TLS")
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl here to make certificates")
-def test_a_node_announced_by_address_has_a_certificate_for_that_or_for_the_url_s_host(
+def test_node_certificate_must_match_its_announced_ip_or_the_url_host(
     start_cluster: Callable[..., ClusterServers], tmp_path: Path
 ) -> None:
     authority = Authority(tmp_path)
@@ -129,7 +135,7 @@ def test_a_node_announced_by_address_has_a_certificate_for_that_or_for_the_url_s
 
 
 @pytest.mark.slow
-def test_nodes_that_lack_the_host_name_they_should_announce_are_reached_by_address(
+def test_nodes_without_an_announced_hostname_are_reached_by_ip(
     start_cluster: Callable[..., ClusterServers],
 ) -> None:
     cluster = start_cluster(options=["--cluster-preferred-endpoint-type", "hostname"])
@@ -142,7 +148,7 @@ def test_nodes_that_lack_the_host_name_they_should_announce_are_reached_by_addre
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_listed", [True, False], ids=["a replica", "a replica that the map did not list"])
-def test_a_name_that_leads_to_the_sole_primary_and_then_to_its_replica(
+def test_single_shard_works_when_its_url_switches_between_primary_and_replica(
     start_cluster: Callable[..., ClusterServers], is_listed: bool
 ) -> None:
     cluster = start_cluster(shards=1, replicas=1)
@@ -163,7 +169,7 @@ def test_a_name_that_leads_to_the_sole_primary_and_then_to_its_replica(
                 both_send(cluster, name.url)
 
 
-def test_replicas_confirm_on_each_node(cluster: ClusterServers) -> None:
+def test_replicas_option_sends_wait_to_every_primary(cluster: ClusterServers) -> None:
     for primary in cluster.primaries:
         primary.execute("CONFIG", "RESETSTAT")
     both_send(cluster, cluster.url, replicas=1)

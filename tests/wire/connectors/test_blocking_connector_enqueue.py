@@ -22,7 +22,7 @@ def pending(conn: Connector, queue: str) -> int:
     return conn.run(metrics.counts(queue), timeout=30).pending
 
 
-def test_it_says_whether_the_id_was_free(server: Server, queue: str) -> None:
+def test_admit_returns_duplicate_for_an_existing_id(server: Server, queue: str) -> None:
     with connect(server.url) as conn:
         ids = [mint() for _ in range(5)]
         assert [conn.admit(queue, job_id, b"p") for job_id in ids] == [Admission.ADMITTED] * 5
@@ -32,7 +32,7 @@ def test_it_says_whether_the_id_was_free(server: Server, queue: str) -> None:
 
 
 @pytest.mark.parametrize("payload", [b"", b"%d\r\n\0", "grüß"])
-def test_any_queue_and_payload_arrive_as_they_are(server: Server, queue: str, payload) -> None:
+def test_fast_path_preserves_special_characters_in_queue_and_payload(server: Server, queue: str, payload) -> None:
     queue += "-größe%b$14"
     with connect(server.url) as conn:
         first, second = mint(), mint()  # a connection's first send goes the long way
@@ -50,7 +50,7 @@ def test_a_payload_beyond_the_sockets_buffer_arrives_whole(server: Server, queue
             assert len(conn.run(metrics.row(queue, job_id))["payload"]) == size
 
 
-def test_a_socket_that_takes_a_part_gets_the_rest(server: Server, queue: str) -> None:
+def test_partial_socket_writes_send_the_whole_command(server: Server, queue: str) -> None:
     with connect(server.url) as conn:
         conn.admit(queue, mint(), b"p")
         connection = conn._connection
@@ -72,7 +72,7 @@ def test_a_socket_that_takes_a_part_gets_the_rest(server: Server, queue: str) ->
         assert pending(conn, queue) == 2
 
 
-def test_what_the_server_refuses_is_raised_and_costs_no_connection(start_server: StartServer, queue: str) -> None:
+def test_server_error_is_raised_and_keeps_the_connection(start_server: StartServer, queue: str) -> None:
     server = start_server()
     with connect(server.url) as conn, server.client() as client:
         conn.admit(queue, mint(), b"p")
@@ -94,7 +94,7 @@ def test_scripts_that_were_flushed_are_loaded_again(server: Server, queue: str) 
         assert pending(conn, queue) == 3
 
 
-def test_a_frozen_server_is_given_up_after_the_timeout(start_server: StartServer, queue: str) -> None:
+def test_admit_times_out_on_a_frozen_server(start_server: StartServer, queue: str) -> None:
     server = start_server()
     with connect(server.url, call_timeout=0.2, lease_node=False) as conn:
         conn.run(jobs.enqueue(queue, mint(), b"p"), timeout=30)  # after this, `admit` takes its fast path
@@ -106,7 +106,7 @@ def test_a_frozen_server_is_given_up_after_the_timeout(start_server: StartServer
         assert pending(conn, queue) in (1, 2)
 
 
-def test_a_connection_that_was_closed_meanwhile_is_made_again(server: Server, queue: str) -> None:
+def test_admit_reconnects_after_its_connection_is_killed(server: Server, queue: str) -> None:
     with connect(server.url, name="gone") as conn, server.client() as client:
         conn.admit(queue, mint(), b"p")
         client.execute("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
@@ -114,7 +114,7 @@ def test_a_connection_that_was_closed_meanwhile_is_made_again(server: Server, qu
         assert pending(conn, queue) == 2
 
 
-def test_a_handler_that_raises_leaves_no_answer_to_the_next_call(start_server: StartServer, queue: str) -> None:
+def test_raising_signal_handler_leaves_no_stale_reply_for_the_next_call(start_server: StartServer, queue: str) -> None:
     server = start_server()
     with signal_handler(raise_handler_error) as ring, connect(server.url) as conn:
         first = mint()

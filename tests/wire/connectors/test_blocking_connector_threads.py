@@ -79,9 +79,7 @@ def reads(server: Server) -> int:
         return int(client.execute("INFO", "stats").split(b"total_reads_processed:")[1].split()[0])
 
 
-def test_what_threads_call_while_another_has_the_connection_leaves_in_one_round_trip(
-    server: Server, queue: str
-) -> None:
+def test_calls_from_waiting_threads_share_a_round_trip(server: Server, queue: str) -> None:
     with connect(server.url, call_timeout=NEVER_S) as conn:
         with busy(server, conn, queue):
             callers = Callers(conn, *(echo(str(n)) for n in range(THREADS)))
@@ -90,7 +88,7 @@ def test_what_threads_call_while_another_has_the_connection_leaves_in_one_round_
         assert reads(server) - before < THREADS
 
 
-def test_a_refusal_is_that_callers_alone(server: Server, queue: str) -> None:
+def test_server_error_reaches_only_the_thread_that_caused_it(server: Server, queue: str) -> None:
     with connect(server.url, call_timeout=NEVER_S) as conn:
         with busy(server, conn, queue):
             callers = Callers(conn, echo("a"), raw("NOSUCHCOMMAND"), echo("b"))
@@ -99,7 +97,7 @@ def test_a_refusal_is_that_callers_alone(server: Server, queue: str) -> None:
         assert isinstance(refused, ServerError)
 
 
-def test_each_caller_of_a_lost_round_trip_has_an_error_of_its_own(
+def test_each_caller_of_a_lost_round_trip_gets_a_separate_error(
     start_server: Callable[..., Server], queue: str
 ) -> None:
     server = start_server()
@@ -114,7 +112,7 @@ def test_each_caller_of_a_lost_round_trip_has_an_error_of_its_own(
         assert len(set(map(id, lost))) == 3
 
 
-def test_a_thread_that_waits_too_long_for_the_connection_has_sent_nothing(server: Server, queue: str) -> None:
+def test_call_that_times_out_waiting_for_the_connection_is_not_sent(server: Server, queue: str) -> None:
     with connect(server.url, call_timeout=0.2, lease_node=False) as conn:
         with busy(server, conn, queue):
             with pytest.raises(DisconnectedError, match="another thread's call") as refusal:
@@ -123,7 +121,7 @@ def test_a_thread_that_waits_too_long_for_the_connection_has_sent_nothing(server
         assert conn.run(count(queue), timeout=30) == 1
 
 
-def test_an_interrupted_sender_leaves_the_others_an_error_and_the_connector_sound(server: Server, queue: str) -> None:
+def test_interrupted_sender_fails_other_callers_but_the_connector_stays_usable(server: Server, queue: str) -> None:
     with signal_handler(raise_handler_error) as ring, connect(server.url, call_timeout=NEVER_S) as conn:
 
         def ring_when_parked() -> None:

@@ -47,7 +47,7 @@ def forgiving(queue: str) -> Plan[str]:
 # Values and errors
 
 
-async def test_a_call_gives_its_value_or_raises_its_error(server: Server, queue: str) -> None:
+async def test_async_run_returns_the_value_or_raises_the_error(server: Server, queue: str) -> None:
     async with aconnect(server.url) as conn:
         assert await conn.run(count(queue)) == 1
         with pytest.raises(StaleTokenError, match="complete JOB \\(token 3\\)"):
@@ -55,7 +55,7 @@ async def test_a_call_gives_its_value_or_raises_its_error(server: Server, queue:
         assert await conn.run(count(queue)) == 2
 
 
-def test_a_call_gives_its_value_or_raises_its_error_blocking(server: Server, queue: str) -> None:
+def test_blocking_run_returns_the_value_or_raises_the_error(server: Server, queue: str) -> None:
     with connect(server.url) as conn:
         assert conn.run(count(queue)) == 1
         with pytest.raises(StaleTokenError, match="complete JOB \\(token 3\\)"):
@@ -63,7 +63,7 @@ def test_a_call_gives_its_value_or_raises_its_error_blocking(server: Server, que
         assert conn.run(count(queue)) == 2
 
 
-async def test_a_plan_is_run_and_meets_errors_as_exceptions(server: Server, queue: str) -> None:
+async def test_run_executes_a_plan_and_throws_errors_into_it(server: Server, queue: str) -> None:
     async with aconnect(server.url) as conn:
         assert await conn.run(one_then_two(queue)) == (1, 3)
         assert "EMQSTALE" in await conn.run(forgiving(queue))
@@ -72,7 +72,7 @@ async def test_a_plan_is_run_and_meets_errors_as_exceptions(server: Server, queu
         assert "EMQSTALE" in blocking.run(forgiving(queue))
 
 
-async def test_run_many_hides_no_success_behind_an_error(server: Server, queue: str) -> None:
+async def test_run_many_returns_values_and_errors_per_call(server: Server, queue: str) -> None:
     unsendable = Call("get", (key(queue),), (None,), as_int, command="GET")  # type: ignore[arg-type]
     unreadable = Call("get", (key(queue),), (), as_list, command="GET")
     calls = [count(queue), refuse(queue), unsendable, unreadable, count(queue)]
@@ -87,7 +87,7 @@ async def test_run_many_hides_no_success_behind_an_error(server: Server, queue: 
         assert isinstance(unread, UnexpectedReplyError)
 
 
-async def test_what_is_no_call_is_refused_clearly_and_alone(server: Server, queue: str) -> None:
+async def test_non_call_argument_is_rejected_without_affecting_other_calls(server: Server, queue: str) -> None:
     wrong: list[Any] = ["x", None, count, one_then_two(queue)]
     async with aconnect(server.url) as conn:
         outcomes = [await conn.run_many([*wrong, count(queue)])]
@@ -114,13 +114,13 @@ async def test_what_is_no_call_is_refused_clearly_and_alone(server: Server, queu
         assert "give it to run alone" in str(plan)
 
 
-def test_a_fault_inside_a_call_is_not_taken_for_a_value_that_is_none(server: Server, queue: str) -> None:
+def test_attribute_error_inside_a_call_is_not_reported_as_invalid_input(server: Server, queue: str) -> None:
     faulty = Call("get", (key(queue),), (), as_int, script=cast("Any", "no script"))
     with connect(server.url) as blocking, pytest.raises(AttributeError, match=r"sha|native"):
         blocking.run(faulty)
 
 
-async def test_raw_commands(server: Server) -> None:
+async def test_execute_runs_raw_commands_but_rejects_subscribe_and_multi(server: Server) -> None:
     async with aconnect(server.url) as conn:
         assert await conn.execute("PING") == b"PONG"
         with pytest.raises(ServerError, match="unknown command"):
@@ -133,7 +133,7 @@ async def test_raw_commands(server: Server) -> None:
             blocking.execute("MULTI")
 
 
-def test_two_connectors_mint_through_one_minter(server: Server) -> None:
+def test_ids_from_two_connectors_are_ordered(server: Server) -> None:
     with connect(server.url) as one, connect(server.url) as two:
         ids = [conn.mint(namespace) for namespace in ("JOB", "LAN") for conn in (one, two)]
     assert [each[:3] for each in ids] == ["JOB", "JOB", "LAN", "LAN"]
@@ -143,7 +143,7 @@ def test_two_connectors_mint_through_one_minter(server: Server) -> None:
 # Flights
 
 
-async def test_what_is_awaited_at_once_leaves_in_one_write(server: Server, queue: str) -> None:
+async def test_concurrent_async_calls_are_sent_in_one_write(server: Server, queue: str) -> None:
     async with aconnect(server.url) as conn:
         await conn.run(count(queue))
         connection = conn._reconnector.connection  # type: ignore[union-attr]
@@ -190,7 +190,7 @@ async def test_more_calls_than_max_pending_go_in_several_round_trips(server: Ser
 # Limits
 
 
-async def test_beyond_max_pending_a_call_is_refused_at_once(server: Server, queue: str) -> None:
+async def test_async_call_beyond_max_pending_raises_overloaded_error(server: Server, queue: str) -> None:
     async with aconnect(server.url, max_pending=5) as conn:
         server.freeze()
         try:
@@ -226,7 +226,7 @@ def test_threads_beyond_max_pending_are_refused_at_once(server: Server, queue: s
 # Cancellation
 
 
-async def test_cancelled_callers_never_move_a_reply_to_another(server: Server, queue: str) -> None:
+async def test_cancelling_callers_never_misroutes_replies(server: Server, queue: str) -> None:
     async with aconnect(server.url) as conn:
         for turn in range(50):
             tasks = [asyncio.create_task(conn.run(echo(f"{turn}-{i}"))) for i in range(20)]
@@ -264,7 +264,7 @@ async def test_a_cancelled_blocking_command_frees_the_connector_and_the_server(s
 # Threads
 
 
-def test_threads_share_a_connector(server: Server, queue: str) -> None:
+def test_threads_sharing_a_connector_each_get_their_own_replies(server: Server, queue: str) -> None:
     errors: list[Exception] = []
     with connect(server.url) as conn:
 
@@ -324,7 +324,7 @@ def test_a_signal_handler_that_uses_the_busy_connector_gets_its_answer(server: S
 # Life
 
 
-async def test_a_connector_opens_at_its_first_call_and_closes_once(server: Server, queue: str) -> None:
+async def test_async_connector_opens_lazily_and_close_is_idempotent(server: Server, queue: str) -> None:
     conn = AsyncConnector(server.url)
     assert "not connected" in repr(conn)
     assert await conn.run(count(queue)) == 1
@@ -336,7 +336,7 @@ async def test_a_connector_opens_at_its_first_call_and_closes_once(server: Serve
     assert not refusal.value.sent
 
 
-def test_a_blocking_connector_opens_at_its_first_call_and_closes_once(server: Server, queue: str) -> None:
+def test_blocking_connector_opens_lazily_and_close_is_idempotent(server: Server, queue: str) -> None:
     conn = Connector(server.url, ConnectorOptions(name="lazy"))
     assert conn.run(count(queue)) == 1
     conn.close()
@@ -346,7 +346,7 @@ def test_a_blocking_connector_opens_at_its_first_call_and_closes_once(server: Se
     assert not refusal.value.sent
 
 
-async def test_aconnect_is_awaited_or_entered(server: Server) -> None:
+async def test_aconnect_works_with_await_and_async_with(server: Server) -> None:
     conn = await aconnect(server.url)
     assert await conn.execute("PING") == b"PONG"
     await conn.close()
@@ -356,7 +356,7 @@ async def test_aconnect_is_awaited_or_entered(server: Server) -> None:
         await until(lambda: b"name=echomq" not in client.execute("CLIENT", "LIST"))
 
 
-async def test_closing_waits_for_the_answers_under_way(server: Server, queue: str) -> None:
+async def test_close_waits_for_in_flight_replies(server: Server, queue: str) -> None:
     conn = await aconnect(server.url)
     calls = [asyncio.create_task(conn.run(note(queue, "x"))) for _ in range(100)]
     await asyncio.sleep(0)
@@ -374,7 +374,7 @@ async def test_closing_does_not_wait_for_a_blocking_command(server: Server, queu
         await parked
 
 
-def test_closing_ends_another_thread_s_blocking_command(server: Server, queue: str) -> None:
+def test_close_interrupts_a_blocking_command_in_another_thread(server: Server, queue: str) -> None:
     conn = connect(server.url, timeout=0.2, call_timeout=0.2, connect_timeout=30)
     met: list[BaseException] = []
 

@@ -49,7 +49,7 @@ def sent(conn: AsyncConnector) -> int:
 
 
 @pytest.mark.slow
-async def test_unanswered_calls_when_the_server_is_killed_fail_and_never_run_twice(
+async def test_async_calls_in_flight_at_a_server_kill_fail_and_never_run_twice(
     start_server: StartServer, queue: str
 ) -> None:
     server = start_server(aof=True, options=ALWAYS)
@@ -77,7 +77,9 @@ async def test_unanswered_calls_when_the_server_is_killed_fail_and_never_run_twi
 
 
 @pytest.mark.slow
-def test_a_blocking_round_trip_when_the_server_is_killed(start_server: StartServer, queue: str) -> None:
+def test_blocking_calls_in_flight_at_a_server_kill_fail_and_never_run_twice(
+    start_server: StartServer, queue: str
+) -> None:
     server = start_server(aof=True, options=ALWAYS)
     names = [f"n{i}" for i in range(8_000)]
     outcomes: list[int | EchoMQError] = []
@@ -103,7 +105,7 @@ def test_a_blocking_round_trip_when_the_server_is_killed(start_server: StartServ
     assert any(isinstance(outcome, DisconnectedError) for outcome in outcomes)
 
 
-async def test_frozen_calls_that_the_server_never_read_are_not_sent_again(
+async def test_calls_sent_to_a_frozen_server_are_not_resent_after_its_restart(
     start_server: StartServer, queue: str
 ) -> None:
     server = start_server(aof=True, options=ALWAYS)
@@ -122,7 +124,7 @@ async def test_frozen_calls_that_the_server_never_read_are_not_sent_again(
 # Reconnecting
 
 
-async def test_calls_made_while_the_server_is_away_wait_for_it(start_server: StartServer, queue: str) -> None:
+async def test_async_calls_wait_for_a_down_server_to_restart(start_server: StartServer, queue: str) -> None:
     server = start_server(aof=True, options=ALWAYS)
     async with aconnect(server.url, timeout=NEVER_S, call_timeout=NEVER_S) as conn:
         assert await conn.run(count(queue)) == 1
@@ -138,7 +140,7 @@ async def test_calls_made_while_the_server_is_away_wait_for_it(start_server: Sta
         assert await asyncio.gather(*calls) == list(range(2, 22))
 
 
-def test_a_blocking_call_made_while_the_server_is_away_waits_for_it(start_server: StartServer, queue: str) -> None:
+def test_blocking_call_waits_for_a_down_server_to_restart(start_server: StartServer, queue: str) -> None:
     server = start_server(aof=True, options=ALWAYS)
     with connect(server.url, timeout=NEVER_S, call_timeout=NEVER_S) as conn:
         assert conn.run(count(queue)) == 1
@@ -154,7 +156,7 @@ def test_a_blocking_call_made_while_the_server_is_away_waits_for_it(start_server
         back.join()
 
 
-async def test_waiting_ends_after_the_timeout_and_names_the_address(start_server: StartServer, queue: str) -> None:
+async def test_async_reconnect_times_out_with_the_address_in_the_error(start_server: StartServer, queue: str) -> None:
     server = start_server()
     async with aconnect(server.url, timeout=2, connect_timeout=NEVER_S) as conn:
         server.kill9()
@@ -166,7 +168,7 @@ async def test_waiting_ends_after_the_timeout_and_names_the_address(start_server
         assert time.monotonic() - began > 1.5
 
 
-def test_blocking_waiting_ends_after_the_timeout_and_names_the_address(start_server: StartServer, queue: str) -> None:
+def test_blocking_reconnect_times_out_with_the_address_in_the_error(start_server: StartServer, queue: str) -> None:
     server = start_server()
     with connect(server.url, timeout=2, connect_timeout=30) as conn:
         server.kill9()
@@ -175,7 +177,7 @@ def test_blocking_waiting_ends_after_the_timeout_and_names_the_address(start_ser
         assert not refusal.value.sent
 
 
-async def test_a_connector_that_never_reached_its_server_says_so(queue: str) -> None:
+async def test_first_call_to_an_unreachable_server_raises_connect_error(queue: str) -> None:
     options = ConnectorOptions(timeout=0.2)
     nowhere = FixedSource(Target(path="/tmp/no-such-emq.sock"))
     conn = AsyncConnector(nowhere, options)
@@ -188,7 +190,7 @@ async def test_a_connector_that_never_reached_its_server_says_so(queue: str) -> 
     blocking.close()
 
 
-async def test_a_connection_killed_by_an_operator_is_made_again(server: Server, queue: str) -> None:
+async def test_connectors_reconnect_after_client_kill(server: Server, queue: str) -> None:
     async with aconnect(server.url) as conn:
         with connect(server.url) as blocking, server.client() as client:
             for turn in range(1, 6):
@@ -198,7 +200,7 @@ async def test_a_connection_killed_by_an_operator_is_made_again(server: Server, 
                 assert await conn.run(count(queue, "awaited")) == turn
 
 
-async def test_a_deployment_that_was_upgraded_meanwhile_is_refused_at_once(server: Server, queue: str) -> None:
+async def test_reconnect_raises_fence_error_after_a_version_change(server: Server, queue: str) -> None:
     async with aconnect(server.url) as conn:
         with connect(server.url) as blocking, server.client() as client:
             client.execute("SET", "{emq}:version", "echomq:5.0.0")
@@ -213,7 +215,7 @@ async def test_a_deployment_that_was_upgraded_meanwhile_is_refused_at_once(serve
             assert blocking.run(count(queue)) == 2
 
 
-async def test_many_lost_connections_under_load_lose_and_repeat_nothing(server: Server, queue: str) -> None:
+async def test_repeated_disconnects_under_load_never_lose_or_repeat_a_call(server: Server, queue: str) -> None:
     names = [f"n{i}" for i in range(2_000)]
     outcomes: dict[str, int | None] = {}
 
@@ -253,7 +255,7 @@ async def test_only_one_connection_is_made_for_many_waiting_calls(start_server: 
 # A frozen server
 
 
-async def test_a_frozen_server_does_not_hold_a_call_for_ever(start_server: StartServer, queue: str) -> None:
+async def test_async_call_times_out_on_a_frozen_server(start_server: StartServer, queue: str) -> None:
     server = start_server()
     async with aconnect(server.url, call_timeout=0.2, lease_node=False) as conn:
         assert await conn.run(count(queue), timeout=PATIENT) == 1
@@ -265,7 +267,7 @@ async def test_a_frozen_server_does_not_hold_a_call_for_ever(start_server: Start
         await until_counts(conn, queue)
 
 
-def test_a_frozen_server_does_not_hold_a_thread_for_ever(start_server: StartServer, queue: str) -> None:
+def test_blocking_call_times_out_on_a_frozen_server(start_server: StartServer, queue: str) -> None:
     server = start_server()
     with connect(server.url, call_timeout=0.2, lease_node=False) as conn:
         assert conn.run(count(queue), timeout=PATIENT) == 1
@@ -282,7 +284,9 @@ async def until_counts(conn: AsyncConnector, queue: str) -> None:
     assert await conn.run(count(queue), timeout=PATIENT) in (2, 3)
 
 
-async def test_a_call_s_own_limit_is_kept_beside_longer_ones(start_server: StartServer, queue: str) -> None:
+async def test_short_call_timeout_applies_behind_a_call_with_a_longer_one(
+    start_server: StartServer, queue: str
+) -> None:
     server = start_server()
     async with aconnect(server.url, call_timeout=600, lease_node=False) as conn:
         server.freeze()
@@ -295,7 +299,7 @@ async def test_a_call_s_own_limit_is_kept_beside_longer_ones(start_server: Start
         server.thaw()
 
 
-async def test_a_blocked_event_loop_is_not_taken_for_a_silent_server(server: Server) -> None:
+async def test_blocked_event_loop_does_not_cause_a_false_timeout(server: Server) -> None:
     async with aconnect(server.url) as conn:
         answer = conn.submit(Call("ping", (), (), lambda reply: reply, command="PING"), timeout=0.01)
         time.sleep(0.05)  # blocks the loop beyond the call's timeout
@@ -307,7 +311,7 @@ async def test_a_blocked_event_loop_is_not_taken_for_a_silent_server(server: Ser
         assert await answer == b"PONG"
 
 
-async def test_no_limit_means_none(server: Server, queue: str) -> None:
+async def test_timeout_none_disables_the_call_timeout(server: Server, queue: str) -> None:
     async with aconnect(server.url, call_timeout=0.1, lease_node=False) as conn:
         wake = f"emq:{{{queue}}}:wake"
         assert await conn.execute("BLPOP", wake, "0.4", timeout=None) is None

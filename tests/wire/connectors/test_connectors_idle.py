@@ -46,7 +46,7 @@ def ping_after(seconds: float, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(module, "IDLE_S", seconds)
 
 
-async def test_a_read_is_repeated_and_a_write_is_not(
+async def test_lost_reply_retries_a_read_but_not_a_write(
     server: Server, queue: str, kind: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ping_after(600, monkeypatch)
@@ -73,7 +73,7 @@ async def test_a_read_is_repeated_and_a_write_is_not(
 
 
 @pytest.mark.parametrize("forgotten", [False, True])
-async def test_a_write_after_a_long_rest_runs_once(
+async def test_write_on_a_long_idle_connection_runs_exactly_once(
     server: Server, queue: str, kind: str, forgotten: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ping_after(0.1, monkeypatch)

@@ -69,7 +69,7 @@ def fails(url: str, says: str, context: ssl.SSLContext | None = None, timeout: f
         assert says in str(refusal.value)
 
 
-async def test_calls_travel_over_tls(secured: Secured, queue: str) -> None:
+async def test_calls_and_subscriptions_work_over_tls(secured: Secured, queue: str) -> None:
     big = "x" * 3_000_000
     async with aconnect(secured.url()) as conn:
         assert await asyncio.gather(*(conn.run(count(queue)) for _ in range(500))) == list(range(1, 501))
@@ -88,12 +88,12 @@ async def test_calls_travel_over_tls(secured: Secured, queue: str) -> None:
             assert message.data == b"x"
 
 
-def test_an_authority_nobody_knows_is_not_trusted(secured: Secured) -> None:
+def test_certificate_from_an_unknown_ca_is_rejected(secured: Secured) -> None:
     fails(secured.url(ssl_ca_certs=""), "is not trusted")
     fails(secured.url(ssl_ca_certs="client.pem"), "is not trusted")
 
 
-def test_a_name_that_is_not_the_server_s_is_not_trusted(secured: Secured) -> None:
+def test_hostname_mismatch_is_rejected_unless_ssl_check_hostname_is_false(secured: Secured) -> None:
     fails(secured.url().replace("127.0.0.1", "localhost"), "is not trusted")
     loose = secured.url(ssl_check_hostname="false").replace("127.0.0.1", "localhost")
     with connect(loose) as conn:
@@ -105,11 +105,11 @@ def test_verification_can_be_switched_off(secured: Secured) -> None:
         assert conn.execute("PING") == b"PONG"
 
 
-def test_a_server_that_asks_for_a_certificate_refuses_without(secured: Secured) -> None:
+def test_connect_fails_without_a_required_client_certificate(secured: Secured) -> None:
     fails(secured.url(ssl_certfile="", ssl_keyfile=""), f"127.0.0.1:{secured.port}")
 
 
-def test_a_context_of_one_s_own_is_used(secured: Secured) -> None:
+def test_custom_ssl_context_is_used(secured: Secured) -> None:
     context = ssl.create_default_context(cafile=str(secured.folder / "ca.pem"))
     context.load_cert_chain(secured.folder / "client.pem", secured.folder / "client.key")
     with connect(f"valkeys://127.0.0.1:{secured.port}", tls=context) as conn:
@@ -117,7 +117,7 @@ def test_a_context_of_one_s_own_is_used(secured: Secured) -> None:
     fails(f"valkeys://127.0.0.1:{secured.port}", "is not trusted")
 
 
-def test_a_server_without_tls_is_named(start_server: Callable[..., Server]) -> None:
+def test_tls_url_for_a_plain_server_raises_with_a_tls_hint(start_server: Callable[..., Server]) -> None:
     plain = start_server(tcp=True)
     fails(plain.tcp_url.replace("valkey://", "valkeys://"), "does it speak TLS?", timeout=2)
 
@@ -131,7 +131,7 @@ def works(url: str) -> None:
         assert conn.execute("PING") == asyncio.run(awaited()) == b"PONG"
 
 
-def test_the_authority_may_be_a_folder(secured: Secured, tmp_path: Path) -> None:
+def test_ssl_ca_path_accepts_a_hashed_directory(secured: Secured, tmp_path: Path) -> None:
     shutil.copy(secured.folder / "ca.pem", tmp_path)
     url = secured.url(ssl_ca_certs="", ssl_ca_path=str(tmp_path))
     fails(url, "openssl rehash", timeout=30)
@@ -140,12 +140,12 @@ def test_the_authority_may_be_a_folder(secured: Secured, tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("written", [quote, quote_plus, str])
-def test_the_authority_may_be_text(secured: Secured, written: Callable[[str], str]) -> None:
+def test_ssl_ca_data_accepts_pem_text(secured: Secured, written: Callable[[str], str]) -> None:
     bundle = "".join((secured.folder / name).read_text() for name in ("client.pem", "ca.pem"))
     works(secured.url(ssl_ca_certs="", ssl_ca_data=written(bundle)))
 
 
-def test_the_client_s_key_may_have_a_password(secured: Secured) -> None:
+def test_encrypted_client_key_needs_the_right_ssl_password(secured: Secured) -> None:
     Authority(secured.folder).openssl(
         "pkey", "-in", "client.key", "-out", "shut.key", "-aes128", "-passout", "pass:open"
     )
@@ -156,7 +156,7 @@ def test_the_client_s_key_may_have_a_password(secured: Secured) -> None:
         assert "hunter2" not in str(refusal.value)
 
 
-def test_the_strict_check_can_be_lifted_alone(secured: Secured) -> None:
+def test_ssl_strict_false_relaxes_x509_checks_but_still_verifies(secured: Secured) -> None:
     without_key_usage = ("req", "-x509", "-key", "ca.key", "-subj", "/CN=test authority", "-out", "homemade.pem")
     Authority(secured.folder).openssl(*without_key_usage)
     url = secured.url(ssl_ca_certs="homemade.pem")
@@ -169,7 +169,7 @@ def test_the_strict_check_can_be_lifted_alone(secured: Secured) -> None:
     fails(secured.url(ssl_ca_certs="", ssl_strict="false"), "is not trusted", timeout=30)
 
 
-def test_sentinels_are_asked_over_tls(secured: Secured, start_sentinels: Callable[..., SentinelServers]) -> None:
+def test_sentinels_are_queried_over_tls(secured: Secured, start_sentinels: Callable[..., SentinelServers]) -> None:
     servers = start_sentinels(Kind.REDIS, replicas=0, sentinels=1, tls=secured.folder)
     url = f"{servers.url}?connect_timeout=30&ssl_ca_certs={secured.folder}/ca.pem"
     works(url)
@@ -177,7 +177,7 @@ def test_sentinels_are_asked_over_tls(secured: Secured, start_sentinels: Callabl
     fails(f"{url}&sentinel_ssl=false", "add sentinel_ssl=true")
 
 
-def test_a_primary_announced_by_address_may_have_a_certificate_for_a_sentinel_s_name(
+def test_primary_announced_by_ip_may_use_a_certificate_for_the_sentinel_host(
     start_sentinels: Callable[..., SentinelServers], tmp_path: Path
 ) -> None:
     authority = Authority(tmp_path)
@@ -187,14 +187,14 @@ def test_a_primary_announced_by_address_may_have_a_certificate_for_a_sentinel_s_
     works(f"{servers.url.replace('127.0.0.1', 'localhost')}?connect_timeout=30&ssl_ca_certs={tmp_path}/ca.pem")
 
 
-def test_a_plain_url_for_a_tls_port_is_told_the_scheme(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plain_url_for_a_tls_port_suggests_the_tls_scheme(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("echomq.wire.handshake._answer_without_tls", set())  # an earlier test may have had the port
     fails(f"redis://127.0.0.1:{secured.port}", "if it takes only TLS, begin the URL with valkeys:// or rediss://")
     with socket.create_server(("127.0.0.1", 0)) as silent:  # as some providers' proxies are
         fails(f"redis://127.0.0.1:{silent.getsockname()[1]}", "(no answer); if it takes only TLS", timeout=0.2)
 
 
-def test_gevent_may_patch_after_a_connection_was_made(secured: Secured, queue: str) -> None:
+def test_tls_works_when_gevent_patches_after_the_first_connection(secured: Secured, queue: str) -> None:
     program = f"""
 from echomq import EchoMQ
 hello = EchoMQ({secured.url()!r}, default_queue={queue!r}).job(name="hello")(lambda: None)

@@ -18,7 +18,7 @@ from support.requirements import require_linux
 
 @pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
-def test_a_silent_first_address_is_passed_over_and_then_tried_last(server, tmp_path, monkeypatch, new_loop, tls):
+def test_unresponsive_first_address_is_skipped_and_then_tried_last(server, tmp_path, monkeypatch, new_loop, tls):
     require_linux("127.0.0.2, and a full backlog that is silent")
     monkeypatch.setattr(host_addresses, "_failed", set())
     context, tried, relays = None, [], []

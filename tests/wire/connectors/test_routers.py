@@ -50,7 +50,7 @@ def refusals(node: Node) -> int:
     return sum(int(stats.get(f"errorstat_{kind}", "=0").partition("=")[2]) for kind in ("ASK", "TRYAGAIN"))
 
 
-async def test_any_node_leads_to_all_queues_and_to_the_home(cluster: ClusterServers) -> None:
+async def test_any_seed_node_reaches_all_queues_and_the_home_node(cluster: ClusterServers) -> None:
     queues = [cluster.queue_on(primary) for primary in cluster.primaries]
     home = cluster.primary_of("emq")
     nobody_first = f"valkey://127.0.0.1:{cluster.reserve_port()},{cluster.nodes[2].address}"
@@ -65,7 +65,7 @@ async def test_any_node_leads_to_all_queues_and_to_the_home(cluster: ClusterServ
     assert set(home.execute("HKEYS", INDEX)) == {queue.encode() for queue in queues}
 
 
-async def test_raw_commands_find_their_node(cluster: ClusterServers) -> None:
+async def test_raw_commands_are_routed_by_key(cluster: ClusterServers) -> None:
     async with both(cluster.url) as runs:
         for run in runs:
             for key in ("a", "b", "c", b"{d}\xff", b"\xfe"):
@@ -75,7 +75,7 @@ async def test_raw_commands_find_their_node(cluster: ClusterServers) -> None:
             assert crossed.reply.startswith("CROSSSLOT")
 
 
-def test_a_plan_reaches_each_primary(cluster: ClusterServers) -> None:
+def test_calls_can_be_addressed_to_each_primary(cluster: ClusterServers) -> None:
     with connect(cluster.url, **PATIENT) as conn:
         assert conn.is_cluster
         ask = [Call("id", (), ("MYID",), as_text, command="CLUSTER", home=home) for home in conn.run(primaries())]
@@ -83,7 +83,9 @@ def test_a_plan_reaches_each_primary(cluster: ClusterServers) -> None:
 
 
 @pytest.mark.parametrize("kind", [0, 1], ids=["async", "blocking"])
-async def test_calls_for_a_half_moved_queue_wait_in_order_and_others_go_on(cluster: ClusterServers, kind: int) -> None:
+async def test_calls_for_a_migrating_queue_wait_in_order_without_blocking_other_queues(
+    cluster: ClusterServers, kind: int
+) -> None:
     queue = f"moving-{kind}"
     source = cluster.primary_of(queue)
     neighbour = cluster.queue_on(source)
@@ -109,7 +111,7 @@ async def test_calls_for_a_half_moved_queue_wait_in_order_and_others_go_on(clust
         assert await several_keys == [1]
 
 
-async def test_without_patience_a_half_moved_queue_fails_alone_and_a_moved_one_is_found(
+async def test_zero_patience_fails_only_the_migrating_queue_and_follows_a_moved_one(
     cluster: ClusterServers,
 ) -> None:
     neighbour = cluster.queue_on(cluster.primary_of("hasty"))
@@ -129,7 +131,7 @@ async def test_without_patience_a_half_moved_queue_fails_alone_and_a_moved_one_i
         assert await runs[1](send("hasty")) == [ADMITTED]
 
 
-async def test_a_blocking_wait_follows_its_queue(cluster: ClusterServers) -> None:
+async def test_blpop_follows_its_queue_to_another_node(cluster: ClusterServers) -> None:
     wake, source = keys("parked").wake, cluster.primary_of("parked")
     async with both(cluster.url) as runs:
         waits = [run(raw("BLPOP", wake, 0)) for run in runs]
@@ -138,7 +140,7 @@ async def test_a_blocking_wait_follows_its_queue(cluster: ClusterServers) -> Non
         assert await asyncio.gather(*waits) == [[[wake.encode(), b"1"]]] * 2
 
 
-async def test_a_node_that_lost_its_scripts_gets_them_again(cluster: ClusterServers, queue: str) -> None:
+async def test_scripts_are_reloaded_on_a_node_after_script_flush(cluster: ClusterServers, queue: str) -> None:
     async with both(cluster.url) as runs:
         for size, run in zip((2, 4), runs, strict=True):
             await run(send(queue))
@@ -148,7 +150,7 @@ async def test_a_node_that_lost_its_scripts_gets_them_again(cluster: ClusterServ
 
 @pytest.mark.chaos
 @pytest.mark.deadline(120)
-async def test_calls_and_subscriptions_follow_failovers_of_the_home(start_cluster: StartCluster) -> None:
+async def test_calls_and_subscriptions_follow_failovers_of_the_home_node(start_cluster: StartCluster) -> None:
     cluster = start_cluster(replicas=1)
     first = cluster.primary_of("emq")
     second, queue = cluster.replicas_of(first)[0], cluster.queue_on(first)
@@ -179,7 +181,7 @@ async def test_calls_and_subscriptions_follow_failovers_of_the_home(start_cluste
 
 
 @pytest.mark.chaos
-async def test_a_node_that_is_away_holds_up_no_other_and_has_its_own_patience(start_cluster: StartCluster) -> None:
+async def test_down_node_delays_or_fails_only_its_own_calls(start_cluster: StartCluster) -> None:
     cluster = start_cluster()
     other, home, _ = cluster.primaries
     queue = cluster.queue_on(home)
@@ -204,7 +206,7 @@ async def test_a_node_that_is_away_holds_up_no_other_and_has_its_own_patience(st
 
 
 @pytest.mark.chaos
-async def test_a_subscription_leaves_a_node_that_was_removed(start_cluster: StartCluster) -> None:
+async def test_subscription_moves_off_a_removed_node(start_cluster: StartCluster) -> None:
     cluster = start_cluster()
     other, home, third = cluster.primaries
     options: dict[str, Any] = {"lease_node": False, "timeout": 50, "call_timeout": 4}  # which is how often it pings
@@ -219,7 +221,7 @@ async def test_a_subscription_leaves_a_node_that_was_removed(start_cluster: Star
     home.kill9()
 
 
-async def test_a_service_that_shows_one_node_gets_no_scan_in_a_script(start_server: Callable[..., Server]) -> None:
+async def test_scan_on_a_single_node_cluster_does_not_use_eval(start_server: Callable[..., Server]) -> None:
     with reserved_port() as bus:
         server = start_server(tcp=True, options=["--cluster-enabled", "yes", "--cluster-port", str(bus)])
     with server.client() as client:

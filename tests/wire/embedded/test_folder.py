@@ -38,16 +38,16 @@ def other_user() -> Iterator[None]:
     os.seteuid(0)
 
 
-def test_without_anything_it_is_here() -> None:
+def test_folder_defaults_to_the_working_directory() -> None:
     assert find_home() == Path.cwd() / ".echomq"
 
 
-def test_a_project_root_above_decides(project: Path) -> None:
+def test_folder_is_placed_in_the_enclosing_project_root(project: Path) -> None:
     (project / "pyproject.toml").touch()
     assert find_home() == project / ".echomq"
 
 
-def test_the_nearest_of_folder_and_project_root_decides(project: Path) -> None:
+def test_nearest_existing_folder_or_project_root_wins(project: Path) -> None:
     (project / "pyproject.toml").touch()
     (project / "a" / ".echomq").mkdir()
     assert find_home() == project / "a" / ".echomq"
@@ -55,21 +55,21 @@ def test_the_nearest_of_folder_and_project_root_decides(project: Path) -> None:
     assert find_home() == project / "a" / "b" / ".echomq"
 
 
-def test_a_file_of_that_name_above_is_passed_over(project: Path) -> None:
+def test_search_skips_a_regular_file_named_echomq(project: Path) -> None:
     (project / "a" / ".echomq").touch()
     (project / "pyproject.toml").touch()
     assert find_home() == project / ".echomq"
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a folder away")
-def test_somebody_elses_folder_above_is_passed_over(project: Path) -> None:
+def test_search_skips_a_folder_owned_by_another_user(project: Path) -> None:
     (project / ".echomq").mkdir()
     (project / ".echomq" / "supervisor.pid").touch()
     os.chown(project / ".echomq", 65534, 65534)
     assert find_home() == Path.cwd() / ".echomq"
 
 
-def test_the_variable_comes_before_the_search_and_a_name_before_the_variable(
+def test_explicit_path_overrides_echomq_home_which_overrides_the_search(
     project: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (project / "pyproject.toml").touch()
@@ -80,31 +80,31 @@ def test_the_variable_comes_before_the_search_and_a_name_before_the_variable(
     assert find_home() == project / ".echomq"
 
 
-def test_a_home_directory_may_be_written_short(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_tilde_expands_to_the_home_directory(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))
     assert find_home("~/q") == tmp_path / "q"
 
 
-def test_a_user_that_does_not_exist_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_error_names_the_unknown_user(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ECHOMQ_HOME", "~nosuch/x")
     with pytest.raises(EmbeddedServerError, match=r"the folder is ~nosuch/x, and ~nosuch has no home directory here"):
         find_home()
 
 
-def test_links_that_lead_in_a_circle_are_named(project: Path) -> None:
+def test_symlink_loop_error_names_the_folder(project: Path) -> None:
     (project / "round").symlink_to(project / "again")
     (project / "again").symlink_to(project / "round")
     with pytest.raises(EmbeddedServerError, match=r"cannot use the folder .*round"):
         EmbeddedSource(project / "round").prepare()
 
 
-def test_a_folder_that_is_no_text_is_refused() -> None:
+def test_bytes_path_is_rejected() -> None:
     wrong: Any = b"home"
     with pytest.raises(EmbeddedServerError, match="text or a Path, not bytes"):
         find_home(wrong)
 
 
-def test_a_working_directory_that_is_gone_is_named(project: Path) -> None:
+def test_deleted_working_directory_raises_a_clear_error(project: Path) -> None:
     here = Path.cwd()
     here.rmdir()
     with pytest.raises(EmbeddedServerError, match="working directory is gone"):
@@ -125,14 +125,14 @@ def test_a_new_folder_is_private_and_hidden_from_git() -> None:
     assert (home / ".gitignore").read_text() == "*\n"
 
 
-def test_our_own_folder_is_made_private_again() -> None:
+def test_existing_default_folder_is_reset_to_mode_700() -> None:
     find_home().mkdir()
     find_home().chmod(0o775)
     open_folder(find_home())
     assert stat.S_IMODE(find_home().stat().st_mode) == 0o700
 
 
-def test_another_folder_keeps_its_mode_and_is_refused_when_others_may_write(tmp_path: Path) -> None:
+def test_custom_folder_keeps_its_mode_and_is_rejected_if_writable_by_others(tmp_path: Path) -> None:
     shared = tmp_path / "shared"
     shared.mkdir()
     shared.chmod(0o755)
@@ -143,7 +143,7 @@ def test_another_folder_keeps_its_mode_and_is_refused_when_others_may_write(tmp_
         open_folder(shared)
 
 
-def test_a_file_in_the_folders_place_is_named(tmp_path: Path) -> None:
+def test_file_in_place_of_the_folder_raises_a_clear_error(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     for home in (tmp_path / "file", tmp_path / "file" / "below"):
         source = EmbeddedSource(home)
@@ -153,7 +153,7 @@ def test_a_file_in_the_folders_place_is_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a folder away")
-def test_somebody_elses_folder_is_refused(tmp_path: Path) -> None:
+def test_folder_owned_by_another_user_is_rejected(tmp_path: Path) -> None:
     home = tmp_path / "theirs"
     home.mkdir()
     os.chown(home, 65534, 65534)
@@ -162,12 +162,12 @@ def test_somebody_elses_folder_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("other_user")
-def test_a_folder_that_may_not_be_made_is_named() -> None:
+def test_permission_denied_on_creation_suggests_echomq_home() -> None:
     with pytest.raises(EmbeddedServerError, match=r"Permission denied.*this user may write.*ECHOMQ_HOME"):
         open_folder(Path("/usr/share/echomq-test"))
 
 
-def test_a_folder_with_too_long_a_path_has_its_socket_elsewhere(tmp_path: Path) -> None:
+def test_long_folder_path_moves_the_socket_to_a_short_private_directory(tmp_path: Path) -> None:
     home = tmp_path / ("d" * 60) / ("ü" * 60)
     one, other = EmbeddedSource(home), EmbeddedSource(home)
     target = one.prepare()
@@ -184,7 +184,7 @@ def test_a_folder_with_too_long_a_path_has_its_socket_elsewhere(tmp_path: Path) 
     wait_until(lambda: is_gone(home), what="the server's end")
 
 
-def test_the_longest_path_that_fits_is_used_as_it_is() -> None:
+def test_socket_stays_in_the_folder_up_to_the_path_length_limit() -> None:
     with tempfile.TemporaryDirectory(dir="/tmp") as short:  # `tmp_path` may be too long already
         root = Path(short).resolve()
         room = SOCKET_LIMIT - len(os.fsencode(root / "server.sock")) - 1
@@ -198,7 +198,7 @@ def test_the_longest_path_that_fits_is_used_as_it_is() -> None:
 
 
 @pytest.mark.parametrize("trap", ["link", "open", "file"])
-def test_a_socket_directory_that_is_not_ours_alone_is_refused(
+def test_socket_directory_that_is_not_private_is_rejected(
     trap: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(folder, "SHORT_ROOT", str(tmp_path))
@@ -215,7 +215,9 @@ def test_a_socket_directory_that_is_not_ours_alone_is_refused(
         open_folder(tmp_path / ("d" * 120))
 
 
-def test_a_socket_directory_that_cannot_be_made_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failure_to_create_the_socket_directory_suggests_a_shorter_path(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(folder, "SHORT_ROOT", str(tmp_path / "missing"))
     with pytest.raises(EmbeddedServerError, match=r"too long for a socket.*cannot be made.*shorter path"):
         open_folder(tmp_path / ("d" * 120))

@@ -43,7 +43,9 @@ def foreground(home: Path) -> Iterator[subprocess.Popen[str]]:
 
 
 @pytest.mark.slow
-def test_the_foreground_server_serves_users_and_ends_on_a_signal(home: Path, foreground: subprocess.Popen[str]) -> None:
+def test_foreground_server_outlives_its_clients_and_stops_on_sigint(
+    home: Path, foreground: subprocess.Popen[str]
+) -> None:
     source = EmbeddedSource(home)
     source.prepare()
     assert pid_of(home, "supervisor.pid") == foreground.pid
@@ -81,7 +83,7 @@ pathlib.Path(sys.argv[1]).write_text(str(are_null))
 
 
 @pytest.mark.slow
-def test_the_foreground_server_runs_with_its_standard_files_closed(
+def test_foreground_server_runs_with_standard_streams_closed(
     home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     wrapper, report = tmp_path / "valkey-server", tmp_path / "report"
@@ -105,7 +107,7 @@ exec "{find_binary()}" "$@"
 
 
 @pytest.mark.slow
-def test_the_url_it_prints_leads_to_it(home: Path, foreground: subprocess.Popen[str]) -> None:
+def test_printed_url_points_to_the_server_socket(home: Path, foreground: subprocess.Popen[str]) -> None:
     foreground.terminate()
     out, _ = foreground.communicate()
     url = next(word.rstrip(",") for word in out.split() if word.startswith("unix://"))
@@ -115,13 +117,15 @@ def test_the_url_it_prints_leads_to_it(home: Path, foreground: subprocess.Popen[
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("foreground")
-def test_a_second_one_is_refused_and_names_the_first(home: Path) -> None:
+def test_second_server_is_refused_with_the_pid_of_the_first(home: Path) -> None:
     with pytest.raises(EmbeddedServerError, match=rf"supervisor pid {pid_of(home, 'supervisor.pid')}"):
         serve(home)
 
 
 @pytest.mark.slow
-def test_a_server_killed_under_it_ends_it_with_the_reason(home: Path, foreground: subprocess.Popen[str]) -> None:
+def test_supervisor_exits_with_the_reason_when_its_server_is_killed(
+    home: Path, foreground: subprocess.Popen[str]
+) -> None:
     server = server_pid(home)
     os.kill(server, signal.SIGKILL)
     _, err = foreground.communicate()
@@ -141,7 +145,7 @@ def test_the_server_ends_with_a_killed_supervisor(home: Path, prelude: str) -> N
     wait_until(lambda: not alive(server), what="the server's end")
 
 
-def test_status_tells_what_is_there_and_starts_nothing(home: Path) -> None:
+def test_status_reports_the_server_state_without_starting_it(home: Path) -> None:
     before = status(home)
     assert (before.running, before.supervised, before.in_use, before.reach) == (
         False,

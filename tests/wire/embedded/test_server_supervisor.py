@@ -33,7 +33,7 @@ from support.servers import wait_until
 pytestmark = pytest.mark.usefixtures("short_idle")
 
 
-def test_a_stale_socket_and_garbage_in_the_pid_files_do_not_matter(home: Path, source: EmbeddedSource) -> None:
+def test_server_starts_despite_a_stale_socket_and_corrupt_pid_files(home: Path, source: EmbeddedSource) -> None:
     home.mkdir(mode=0o700)
     (home / "server.sock").write_text("not a socket")
     (home / "server.pid").write_text("garbage\0\n")
@@ -42,7 +42,7 @@ def test_a_stale_socket_and_garbage_in_the_pid_files_do_not_matter(home: Path, s
     assert pid_of(home, "server.pid") == server_pid(home)
 
 
-def test_a_pid_file_that_names_a_stranger_harms_nobody(home: Path, source: EmbeddedSource) -> None:
+def test_unrelated_process_in_the_pid_file_is_not_killed(home: Path, source: EmbeddedSource) -> None:
     with subprocess.Popen(["sleep", "600"]) as stranger:
         try:
             home.mkdir(mode=0o700)
@@ -54,7 +54,7 @@ def test_a_pid_file_that_names_a_stranger_harms_nobody(home: Path, source: Embed
             stranger.kill()
 
 
-def test_a_server_that_outlived_its_supervisor_is_stopped_and_followed(home: Path, source: EmbeddedSource) -> None:
+def test_orphaned_server_is_stopped_and_replaced(home: Path, source: EmbeddedSource) -> None:
     """As on systems where a process is not told of its parent's death."""
     home.mkdir(mode=0o700)
     (home / "data").mkdir(mode=0o700)
@@ -77,7 +77,7 @@ def test_a_server_that_outlived_its_supervisor_is_stopped_and_followed(home: Pat
     assert "outlived" in (home / "supervisor.log").read_text()
 
 
-def test_the_server_stops_when_its_folder_is_removed_and_a_new_one_follows(home: Path, source: EmbeddedSource) -> None:
+def test_server_stops_when_its_folder_is_removed_and_restarts_on_next_use(home: Path, source: EmbeddedSource) -> None:
     source.prepare()
     old = server_pid(home)
     both = (pid_of(home, "supervisor.pid"), old)
@@ -93,14 +93,14 @@ def test_the_server_stops_when_its_folder_is_removed_and_a_new_one_follows(home:
     wait_until(lambda: is_gone(home), what="the server's end")
 
 
-def test_a_removed_socket_comes_back(home: Path, source: EmbeddedSource) -> None:
+def test_deleted_socket_is_recreated_on_next_use(home: Path, source: EmbeddedSource) -> None:
     source.prepare()
     (home / "server.sock").unlink()
     source.prepare()
     assert call(home, "PING") == b"PONG"
 
 
-def test_durable_means_an_fsync_on_every_write_also_when_others_came_first(home: Path, source: EmbeddedSource) -> None:
+def test_durable_sets_appendfsync_always_on_an_already_running_server(home: Path, source: EmbeddedSource) -> None:
     source.prepare()
     assert call(home, "CONFIG", "GET", "appendfsync")[1] == b"everysec"
     careful = EmbeddedSource(home, durable=True)
@@ -113,7 +113,7 @@ def test_durable_means_an_fsync_on_every_write_also_when_others_came_first(home:
 
 
 @pytest.mark.slow
-def test_a_server_that_still_reads_its_file_is_waited_for(
+def test_start_waits_for_a_loading_server_and_reports_progress_on_timeout(
     home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     source = EmbeddedSource(home)
@@ -147,7 +147,7 @@ def test_a_server_that_still_reads_its_file_is_waited_for(
     source.release()
 
 
-def test_a_slow_machine_is_not_taken_for_a_shared_disk(
+def test_slow_start_error_blames_a_busy_machine_not_a_shared_disk(
     home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     gate = tmp_path / "gate"
@@ -171,7 +171,7 @@ exec "{find_binary()}" "$@"
         source.release()
 
 
-def test_a_server_that_does_not_answer_is_named(home: Path, source: EmbeddedSource) -> None:
+def test_frozen_server_raises_a_does_not_answer_error(home: Path, source: EmbeddedSource) -> None:
     source.prepare()
     pid = server_pid(home)
     os.kill(pid, signal.SIGSTOP)
@@ -182,7 +182,7 @@ def test_a_server_that_does_not_answer_is_named(home: Path, source: EmbeddedSour
         os.kill(pid, signal.SIGCONT)
 
 
-def test_a_truncated_file_is_mended_by_the_server_and_logged(home: Path) -> None:
+def test_truncated_aof_is_repaired_by_the_server_and_logged(home: Path) -> None:
     file = _filled(home)
     size = file.stat().st_size
     os.truncate(file, size - 5)
@@ -194,7 +194,7 @@ def test_a_truncated_file_is_mended_by_the_server_and_logged(home: Path) -> None
 
 
 @pytest.mark.deadline(60)
-def test_a_damaged_file_is_named_with_the_line_that_mends_it(home: Path) -> None:
+def test_corrupt_aof_error_gives_working_repair_commands(home: Path) -> None:
     file = _filled(home)
     whole = file.read_bytes()
     place = whole.index(b"k50")
@@ -216,7 +216,7 @@ def test_a_damaged_file_is_named_with_the_line_that_mends_it(home: Path) -> None
     source.release()
 
 
-def test_a_damaged_base_file_is_explained(home: Path) -> None:
+def test_corrupt_base_rdb_error_suggests_moving_the_data_aside(home: Path) -> None:
     file = _filled(home, rewrite=True)
     base = next(file.parent.glob("*.base.rdb"))
     base.write_bytes(b"garbage" + base.read_bytes()[7:])
@@ -233,7 +233,7 @@ def test_the_folder_is_logged_once(home: Path, caplog: pytest.LogCaptureFixture)
     assert [record.getMessage() for record in caplog.records].count(f"embedded server: using the folder {home}") == 1
 
 
-def test_a_folder_held_by_nobody_who_answers_is_explained(home: Path) -> None:
+def test_locked_folder_without_a_reachable_server_error_suggests_another_machine(home: Path) -> None:
     """As with a folder on a network share whose server runs on another machine."""
     home.mkdir(mode=0o700)
     (home / "data").mkdir(mode=0o700)

@@ -34,7 +34,7 @@ from support.servers import wait_until
 pytestmark = pytest.mark.usefixtures("short_idle")
 
 
-def test_the_first_use_starts_a_private_server_that_keeps_everything(home: Path, source: EmbeddedSource) -> None:
+def test_first_use_starts_a_private_persistent_server(home: Path, source: EmbeddedSource) -> None:
     target = source.prepare()
     assert target.path == str(home / "server.sock")
     assert stat.S_IMODE(home.stat().st_mode) == 0o700
@@ -64,7 +64,7 @@ def test_a_second_use_finds_the_same_server(home: Path, source: EmbeddedSource) 
 
 
 @pytest.mark.slow
-def test_eight_processes_at_the_same_instant_get_one_server(home: Path) -> None:
+def test_eight_simultaneous_processes_start_only_one_server(home: Path) -> None:
     users = [User(home) for _ in range(8)]
     try:
         assert {user.read_line() for user in users} == {str(home / "server.sock")}
@@ -75,7 +75,7 @@ def test_eight_processes_at_the_same_instant_get_one_server(home: Path) -> None:
     wait_until(lambda: is_gone(home), what="the server's end")
 
 
-def test_threads_share_one_hold_until_the_last_releases(home: Path) -> None:
+def test_server_runs_until_the_last_thread_releases_it(home: Path) -> None:
     sources = [EmbeddedSource(home) for _ in range(8)]
     threads = [threading.Thread(target=each.prepare) for each in sources]
     for thread in threads:
@@ -92,7 +92,7 @@ def test_threads_share_one_hold_until_the_last_releases(home: Path) -> None:
     wait_until(lambda: is_gone(home), what="the server's end")
 
 
-def test_a_user_killed_with_9_does_not_take_the_server_along_nor_keep_it(home: Path) -> None:
+def test_server_survives_sigkill_of_its_starter_and_stops_after_the_last_client(home: Path) -> None:
     starter, other = User(home), User(home)
     starter.read_line()
     other.read_line()
@@ -104,7 +104,7 @@ def test_a_user_killed_with_9_does_not_take_the_server_along_nor_keep_it(home: P
     assert not alive(pid)
 
 
-def test_nothing_acknowledged_is_lost_when_the_server_is_killed(home: Path, source: EmbeddedSource) -> None:
+def test_acknowledged_writes_survive_a_server_kill(home: Path, source: EmbeddedSource) -> None:
     source.prepare()
     for _ in range(3):
         with RawClient(locate(home).socket) as client:
@@ -157,7 +157,9 @@ def test_by_default_the_server_is_gone_within_30_seconds(monkeypatch: pytest.Mon
 
 
 @pytest.mark.slow
-def test_who_arrives_while_the_server_leaves_gets_one_that_stays(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_arriving_around_idle_shutdown_gets_a_working_server(
+    home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("ECHOMQ_IDLE_SECONDS", "0.05")
     for turn in range(12):
         source = EmbeddedSource(home)
@@ -175,7 +177,7 @@ def test_who_arrives_while_the_server_leaves_gets_one_that_stays(home: Path, mon
     source.release()
 
 
-def test_nobody_can_arrive_at_a_server_that_is_leaving(home: Path) -> None:
+def test_client_arriving_during_shutdown_gets_a_new_server(home: Path) -> None:
     source = EmbeddedSource(home)
     source.prepare()
     old = server_pid(home)
@@ -192,7 +194,7 @@ def test_nobody_can_arrive_at_a_server_that_is_leaving(home: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_forked_child_neither_keeps_the_server_nor_frees_its_parents_hold(home: Path, tmp_path: Path) -> None:
+def test_forked_child_that_uses_the_server_keeps_it_after_the_parent_dies(home: Path, tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "fifo")
     user = User(home, str(tmp_path / "fifo"))
     user.read_line()
@@ -229,7 +231,7 @@ def test_a_forked_child_that_does_not_use_the_server_does_not_keep_it(home: Path
 
 
 @pytest.mark.slow
-def test_a_program_started_by_a_user_does_not_keep_the_server(home: Path) -> None:
+def test_subprocess_of_a_client_does_not_keep_the_server_alive(home: Path) -> None:
     user = User(home)
     user.read_line()
     user.send_line("spawn")
@@ -242,7 +244,7 @@ def test_a_program_started_by_a_user_does_not_keep_the_server(home: Path) -> Non
         os.kill(program, signal.SIGKILL)
 
 
-def test_signals_blocked_where_the_server_was_started_do_not_keep_it(home: Path) -> None:
+def test_server_stops_even_if_started_with_signals_blocked(home: Path) -> None:
     source = EmbeddedSource(home)
     before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM, signal.SIGCHLD, signal.SIGINT})
     try:
@@ -271,7 +273,7 @@ source.release()
 
 @pytest.mark.slow
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&-", "<&- 2>&-", ">&- 2>&-", "<&- >&- 2>&-"])
-def test_a_program_that_has_closed_its_standard_files_starts_a_server(home: Path, tmp_path: Path, closed: str) -> None:
+def test_server_starts_from_a_program_with_closed_standard_streams(home: Path, tmp_path: Path, closed: str) -> None:
     report = tmp_path / "report"
     words = ["/bin/sh", "-c", f'exec "$@" {closed}', "sh", sys.executable, "-c", STARTS, str(home), str(report)]
     assert subprocess.run(words, check=False).returncode == 0
@@ -279,7 +281,7 @@ def test_a_program_that_has_closed_its_standard_files_starts_a_server(home: Path
 
 
 @pytest.mark.parametrize("name", ["plain", "sp ace", "ü-日本", "q\"uo'te", "back\\slash", "#hash %n $HOME", "-dash"])
-def test_any_folder_name_serves(name: str) -> None:
+def test_server_starts_in_folders_with_special_characters(name: str) -> None:
     with folder(name) as home:
         source = EmbeddedSource(home)
         source.prepare()
@@ -288,7 +290,7 @@ def test_any_folder_name_serves(name: str) -> None:
 
 
 @pytest.mark.parametrize("step", ["try_start_lock", "tracked_pipe", "close"])
-def test_a_signal_handler_gets_the_server_whose_start_it_interrupted(
+def test_signal_handler_can_use_the_server_whose_start_it_interrupted(
     home: Path, source: EmbeddedSource, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     original, inner, served = getattr(locks, step), EmbeddedSource(home), []

@@ -59,7 +59,7 @@ def test_the_embedded_server_has_the_module_and_the_app_uses_it(
     assert [each for each in caplog.records if each.levelno >= logging.WARNING] == []
 
 
-def test_without_a_built_module_it_starts_without_and_says_so_once_to_who_debugs(
+def test_server_starts_without_an_unbuilt_module_and_logs_at_debug_level(
     home: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(start_on_demand, "find_module", lambda: None)
@@ -74,7 +74,7 @@ def test_without_a_built_module_it_starts_without_and_says_so_once_to_who_debugs
 
 
 @pytest.mark.parametrize("refusal", REFUSALS.values(), ids=list(REFUSALS))
-def test_a_server_that_does_not_take_the_module_serves_without_it(
+def test_server_that_rejects_the_module_restarts_without_it_and_warns(
     home: Path, tmp_path: Path, refusal: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     require_compiler()
@@ -89,7 +89,7 @@ def test_a_server_that_does_not_take_the_module_serves_without_it(
 
 
 @pytest.mark.parametrize("kind", available())
-def test_a_file_that_is_no_module_keeps_no_server_from_starting(
+def test_invalid_module_file_does_not_prevent_startup(
     home: Path, tmp_path: Path, kind: Kind, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / "echomq.so").write_text("no module")
@@ -101,7 +101,7 @@ def test_a_file_that_is_no_module_keeps_no_server_from_starting(
     assert str(tmp_path / "echomq.so") in warning
 
 
-def test_what_native_commands_wrote_is_read_by_a_server_without_them(
+def test_data_written_by_native_commands_is_readable_without_the_module(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     require_compiler()
@@ -138,7 +138,7 @@ foreground.serve(sys.argv[1], say=lambda words: print(words, flush=True))
 
 
 @pytest.mark.slow
-def test_the_foreground_server_goes_on_without_a_module_that_it_does_not_take(home: Path, tmp_path: Path) -> None:
+def test_foreground_server_runs_without_a_module_that_fails_to_load(home: Path, tmp_path: Path) -> None:
     (tmp_path / "echomq.so").write_text("no module")
     words = [sys.executable, "-c", SERVE, str(home), str(tmp_path / "echomq.so")]
     with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
