@@ -127,14 +127,14 @@ async def test_out_of_range_due_time_does_not_stop_the_consumer(scene: ConsumerS
         assert consumer.degraded.count == 0
 
 
-def test_what_a_log_quotes_is_cut() -> None:
+def test_error_line_truncates_long_messages() -> None:
     long = "x" * 10_000
     assert len(error_line(DisconnectedError(long, sent=True))) <= 200
     assert len(error_line(ValueError(long))) <= 200
     with pytest.raises(ValueError, match="xxx") as raised:
         raise ValueError(long)
     text = error_line(raised.value)
-    assert "in test_what_a_log_quotes_is_cut" in text
+    assert "in test_error_line_truncates_long_messages" in text
     assert len(text.split("\n")[0]) <= 200
 
 
