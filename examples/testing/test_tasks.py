@@ -25,7 +25,7 @@ def test_a_sign_up_sends_a_welcome_at_once(echomq: EchoMQ) -> None:
     assert outbox == ["Welcome: ada@example.org"]
 
 
-def test_and_a_reminder_a_week_later(echomq: EchoMQ) -> None:
+def test_a_sign_up_sends_a_reminder_a_week_later(echomq: EchoMQ) -> None:
     sign_up.enqueue("ada")
     echomq.drain_blocking()
     waits = echomq.assert_enqueued(send.options(lane="reminders").s("ada@example.org", "How are you?"))
@@ -47,7 +47,7 @@ def test_a_wrong_address_ends_as_a_dead_job(echomq: EchoMQ) -> None:
         job.get()
 
 
-def test_the_report_of_each_night(echomq: EchoMQ) -> None:
+def test_the_nightly_report_runs_once_a_day(echomq: EchoMQ) -> None:
     echomq.drain_blocking(schedules=True)
     first = echomq.schedule("nightly").info()
     assert first is not None
@@ -61,6 +61,6 @@ def test_the_report_of_each_night(echomq: EchoMQ) -> None:
 
 
 @pytest.mark.usefixtures("echomq_eager")
-def test_without_a_server() -> None:
+def test_eager_mode_runs_a_job_without_a_server() -> None:
     assert send.enqueue("ada@example.org").get() == "ada@example.org"
     assert outbox == ["Hello: ada@example.org"]
