@@ -21,7 +21,7 @@ LINE: Final = 200
 _MAX_MESSAGE: Final = 2 * 1024
 
 _DETAIL_LEVELS: Final = ((30, _MAX_MESSAGE), (10, 1_024), (3, 512), (1, 256))
-"""(frames per exception, bytes per message) limits, tried in order until the traceback fits."""
+"""Limits for shortening a traceback, as (frames per exception, bytes per message). They are tried until it fits."""
 _FRAME_LINE: Final = re.compile(r'([ |]+)File ".*", line ')
 _HEADING: Final = "(most recent call last):\n"
 _CUT: Final = "\n... the middle is left out ...\n"
@@ -71,7 +71,8 @@ def _traceback_pieces(error: BaseException) -> list[str]:
         whole = traceback.TracebackException(type(error), error, traceback_of(error), lookup_lines=False, compact=True)
         if whole.__cause__ or whole.__context__ or whole.exceptions or getattr(error, "__notes__", None):
             pieces = list(whole.format())
-            # `split_traceback` finds the end of the message by this line.
+            # Make sure that the traceback starts with a heading, which `split_traceback` uses to find the end of the
+            # message.
             return pieces if pieces[0].endswith(_HEADING) else [f"Traceback {_HEADING}", *pieces]
     return traceback.format_tb(traceback_of(error))
 

@@ -36,7 +36,7 @@ def unguard(who: object) -> None:
 
 
 def end_if_forked(noted: int) -> None:
-    """Exit if `forks` has changed from `noted`."""
+    """Exit if this process is a forked child, that is, if the `forks` counter differs from its saved value `noted`."""
     if forks != noted:
         end_copy()
 
@@ -54,11 +54,11 @@ def _after_fork_in_child() -> None:
     forks += 1
     for loop, thread in tuple(_loops.values()):
         if thread != threading.get_ident() or loop.is_closed():
-            continue  # that loop does not run in the child
+            continue  # only an open loop in the thread that forked can run in the child
         loop.call_soon(end_copy)
         ready: object = getattr(loop, "_ready", None)
         if isinstance(ready, deque):
-            ready.rotate(1)  # run before other jobs' steps and the signal reader
+            ready.rotate(1)  # run `end_copy` first, before the loop resumes other jobs or handles signals
         else:
             _replace_epoll(loop)
     _loops.clear()

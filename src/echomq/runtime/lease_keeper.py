@@ -1,7 +1,7 @@
 """Extends the leases of active jobs every half lease, from a separate thread.
 
-The same call renews the jobs' lease markers and picks up cancel requests. Jobs that are still active shortly after
-their claim get their first marker at that point, in one batch.
+The same call picks up cancel requests and renews each job's *marker*: its `:lock` key, which marks the job as running.
+Jobs that are still active shortly after their claim get their first marker at that point, in one batch.
 
 So a handler that blocks the event loop doesn't make any job lose its lease. Renewals stop only if the loop is blocked
 for longer than `stuck_ms`, so that a hung worker does not keep its jobs forever.
@@ -27,10 +27,10 @@ from echomq.wire import Connector
 from echomq.wire.connector_options import DEFAULT
 
 MARK_S: Final = 0.25
-"""The time from a claim to the first check for jobs without a lease marker, and between such checks."""
+"""The time from a claim to the first check for jobs without a `:lock` key, and between such checks."""
 
 YOUNG_S: Final = 0.1
-"""A job younger than this gets no lease marker until the next check. Most jobs finish by then and never need one."""
+"""A job younger than this gets no `:lock` key until the next check. Most jobs finish by then and never need one."""
 
 _MAX_RETRY_MS: Final = 250
 """The longest pause after a failed renewal. It is short, because other workers wait only briefly after an outage."""
@@ -42,8 +42,8 @@ _IDLE_S: Final = 3_600.0
 class LeaseKeeper:
     """Extends the leases of all of a process's consumers on one server, with one thread and one connection.
 
-    The connection opens when the first job needs a marker, so a worker with only short jobs never opens it. Unlike in
-    the other loops, `beat` is a blocking method, which the thread calls.
+    The connection opens when the first job needs a `:lock` key, so a worker with only short jobs never opens it. Unlike
+    in the other loops, `beat` is a blocking method, which the thread calls.
     """
 
     name: Final = "leases"
@@ -54,7 +54,7 @@ class LeaseKeeper:
         self._connections = dial
         self._due: dict[ActiveJobs, float] = {}
         self._markers_due: dict[ActiveJobs, float] = {}
-        """When to check for jobs without a lease marker, for each consumer that may have such jobs."""
+        """When to check for jobs without a `:lock` key, for each consumer that may have such jobs."""
         self._changed = threading.Condition()
         self._stopping = False
         self._thread: threading.Thread | None = None
@@ -94,7 +94,7 @@ class LeaseKeeper:
             return list(self._due)
 
     def taken(self, active_jobs: ActiveJobs, now: float) -> None:
-        """Schedule a lease marker check for jobs claimed at `now` (monotonic seconds)."""
+        """Schedule the check that sets the `:lock` keys of the jobs claimed at `now` (monotonic seconds)."""
         if active_jobs not in self._markers_due:
             with self._changed:
                 self._markers_due[active_jobs] = now + MARK_S
@@ -104,7 +104,7 @@ class LeaseKeeper:
     def beat(self, now: float | None = None) -> None:
         """Extend the leases that are due at `now` (monotonic seconds), or all if it is None, in one round trip.
 
-        Also set the lease markers that are due.
+        Also set the `:lock` key, which marks a job as running, for recently claimed jobs that are still active.
         """
         with self._changed:
             # For each consumer, the latest claim time to include; None includes all of its jobs.
@@ -154,7 +154,8 @@ class LeaseKeeper:
         if calls and self._connector is not None:
             calls += [note for active_jobs, covered in asked for note in active_jobs.start_notes(covered)]
             timeout = self._node_wait_s(responsive) if self._connector.is_cluster else DEFAULT
-            answers = self._connector.run_many(calls, timeout=timeout)[: len(asked)]  # a lost note does not matter
+            # Ignore the replies to the calls that record start times, because losing such a record does not matter.
+            answers = self._connector.run_many(calls, timeout=timeout)[: len(asked)]
             for (active_jobs, active), answer in zip(asked, answers, strict=True):
                 if isinstance(answer, EchoMQError):
                     failure = answer

@@ -53,7 +53,7 @@ class Retry(Outcome):
     at_death: Callback | None = None
     error_class: str = field(default="", compare=False, repr=False)
     _step: tuple[str, int, int] | None = field(default=None, compare=False, repr=False)
-    """The fields of a `FailedStep`."""
+    """The step in which the attempt failed, as the fields of a `FailedStep`."""
 
     def __post_init__(self) -> None:
         _check_error_text("Retry", self.error)
@@ -100,7 +100,10 @@ class OutsideHours(Later):
     hours: str = ""
     at_ms: int = 0
     has_started: bool = False
-    """Whether the hours ended between two calls of a split batch. If not, the job doesn't use up the rate limit."""
+    """Whether the job's batch was split into several calls, and the hours ended after the first call had started.
+
+    If not, the job doesn't count against the rate limit.
+    """
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,7 +44,7 @@ class ServerStandIn(Protocol):
 
 
 class ShiftedClock(Protocol):
-    """A running test, whose clock may be ahead of the server's."""
+    """The interface of a running test, whose clock may be ahead of the server's clock."""
 
     def ahead_ms(self) -> int | None: ...
 
@@ -61,7 +61,7 @@ class Backend:
     test: ShiftedClock | None = None
     """The running test, if any."""
     eager: ServerStandIn | None = None
-    """Replaces the server in eager mode."""
+    """The object that replaces the server in eager mode."""
     server_clock: ServerClock = field(default_factory=ServerClock, init=False, compare=False)
 
     # Deprecated aliases, kept for the programs that use them.

@@ -27,7 +27,7 @@ from echomq.protocol.verbs.results import JobStatus, statuses
 log: Final = logging.getLogger("echomq")
 
 PATIENCE_S = 5.0
-"""How long a worker that a test has started may take to show up."""
+"""How long a wait in a test lasts before it checks for a worker. This gives the test's worker time to start."""
 ADVICE: Final = "in mq.testing() jobs run when you call mq.drain_blocking() or await mq.drain()"
 _LONGEST_PAUSE_S: Final = 0.2
 
@@ -84,12 +84,12 @@ def _poll(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> Jo
 
 
 def is_watched(mq: Connected, timeout_s: float | None) -> bool:
-    """Whether this is a long wait on a test's server."""
+    """Whether a wait needs a check for a worker: it is on a test's server, and may last longer than `PATIENCE_S`."""
     return mq.backend.test is not None and mq.backend.eager is None and (timeout_s is None or timeout_s > PATIENCE_S)
 
 
 def watched_ending(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> JobStatus:
-    """Like `ending`, but in a test, check after `PATIENCE_S` that a worker serves the queue."""
+    """Wait for a job's final status. In a test, also check after `PATIENCE_S` that a worker serves the queue."""
     if is_watched(mq, timeout_s):
         if (status := ending(mq, queue, job_id, PATIENCE_S)).is_final:
             return status
@@ -112,7 +112,8 @@ def check_served(queue: str, job_id: str, timeout_s: float | None) -> Plan[None]
     """If the job is waiting and no worker serves its queue, log a warning, or raise if the wait has no timeout."""
     if (yield workers.seen(queue)):
         return
-    state: State = yield metrics.state(queue, job_id)  # a drain may just have ended
+    # Read the state again, because a drain may just have finished the job.
+    state: State = yield metrics.state(queue, job_id)
     if state in (State.PENDING, State.SCHEDULED, State.AWAITING_CHILDREN):
         text = f"job {job_id} is {state}, and no worker serves {queue}: {ADVICE}"
         if timeout_s is None:

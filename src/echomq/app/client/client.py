@@ -138,7 +138,7 @@ class Client:
         )
 
     def checked_queue(self, queue: str, *, above: int = 0) -> str:
-        """Call `warn_if_undeclared` and return `queue`."""
+        """Return `queue`, after warning if no worker of this app serves it (see `warn_if_undeclared`)."""
         self.warn_if_undeclared(queue, above=1 + above)
         return queue
 

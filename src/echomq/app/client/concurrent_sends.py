@@ -55,7 +55,7 @@ class ConcurrentSends:
         return verdict
 
     def flushed(self) -> AsyncConnector:
-        """Return the connector, for a call that must not overtake the buffered jobs."""
+        """Send the buffered jobs and return the connector, so that the caller's next call cannot overtake them."""
         self.flush()
         return self._conn
 

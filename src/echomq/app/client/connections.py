@@ -188,7 +188,8 @@ class Connections:
     def listener(self) -> AsyncConnector:
         """Return the running loop's connector for subscriptions. Call `for_this_loop` first.
 
-        It carries nothing else, because a server drops a subscribed connection that has 32 MB of replies waiting.
+        This connector is used for nothing else, because a server drops a subscribed connection that has 32 MB of
+        replies waiting.
         """
         return self._loop_connector().listener(self._new_listener)
 
@@ -202,7 +203,8 @@ class Connections:
         loop = asyncio.get_running_loop()
         connector = self._by_loop.get(loop)
         if connector is None or connector.failed:
-            # Each entry refers to its own loop, so weak keys alone never free closed loops.
+            # Remove the connectors of closed loops. Weak keys alone never free them, because each connector refers to
+            # its loop.
             for loop_ref in self._by_loop.keyrefs():
                 if (ended := loop_ref()) is not None and ended.is_closed():
                     self._by_loop.pop(ended, None)
@@ -247,7 +249,7 @@ class Connections:
         fork.kept_from_finalizers.append(tuple(self._by_loop.values()))
         self._by_loop.clear()
         self._blocking = self._last_sends = None
-        self._lock = threading.RLock()  # a thread of the parent may have held it
+        self._lock = threading.RLock()  # a thread of the parent may have held the old lock
 
 
 def _close_soon(connector: _LoopConnector) -> None:

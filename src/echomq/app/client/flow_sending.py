@@ -27,7 +27,10 @@ _TRIES: Final = 3
 """How many times to send a flow if the reply is lost. Resending is safe (protocol §8)."""
 
 FlowSent = tuple[tuple[Node, ...], Admitted]
-"""A flow's jobs with their ids, and the reply, which names the last job or the job that already holds its key."""
+"""A sent flow's jobs with their ids, and the server's reply.
+
+The reply has the id of the flow's last job, or of an existing job that already holds the last job's key.
+"""
 
 
 def send_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
@@ -107,7 +110,8 @@ class _Numbering:
             if sent.expires_ms is not None and (children or planned.shares):
                 options["expires_in"] = str(sent.expires_ms)
             previous_shares = planned.shares if children or shares_child else 0
-            priority = int(options.pop("priority", 0))  # older workers read it from the node if they finish the add
+            # Send the priority in the node itself, where older workers look for it if they finish adding the flow.
+            priority = int(options.pop("priority", 0))
             nodes.append(Node(job.queue, job_id, payload, children, planned.on_death, shares_child, priority, options))
             all_options.append(options)
         return tuple(nodes), all_options
@@ -128,7 +132,7 @@ def _add(top: Planned, nodes: Sequence[Node]) -> Plan[Admitted]:
         except ServerFullError:
             if not (reply_lost and (yield from flows.was_added(root))):
                 raise
-            return added  # the first try is what filled the server
+            return added  # the first try added the flow, and that is what filled the server
         except StateError as error:
             refusal, detail = decode_refusal(error.reply)
             if refusal is not Refusal.FLOW_HELD:

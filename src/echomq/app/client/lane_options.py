@@ -65,7 +65,7 @@ def in_lane(
         return options
     subject = f"argument {by!r} of job {arguments.job!r}, which names its lane,"
     named = kwargs | arguments.named(args, kwargs) if args or by not in kwargs else kwargs
-    if by not in named:  # a remote job without a stub
+    if by not in named:  # for example, a remote job has no stub to give names to its positional arguments
         raise InvalidInputError(f"{subject} is missing: give it as a keyword")
     text = name_of(subject, _lane_text(subject, named[by]))
     return replace(options, lane=new_name("lane", text if options.lane is None else f"{options.lane}:{text}"))

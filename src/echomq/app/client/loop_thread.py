@@ -29,7 +29,7 @@ class _Loop:
         self._stopping: asyncio.Event
         self.loop: asyncio.AbstractEventLoop
         self._pid = os.getpid()
-        # A daemon, so that it does not keep the program from exiting.
+        # Use a daemon thread, so that it does not keep the program from exiting.
         self._thread = threading.Thread(target=self._main, name="echomq results", daemon=True)
         self._thread.start()
         self._ready.wait()
@@ -59,7 +59,7 @@ class _Loop:
         try:
             self.loop.call_soon_threadsafe(self._stopping.set)
         except RuntimeError:
-            return  # already stopping
+            return  # the loop is already stopping
         if not self.is_current_thread:
             self._thread.join(_JOIN_S)
 

@@ -1,4 +1,4 @@
-"""A planned job: a job's data before it is sent. Every send path takes this, and passes its options on."""
+"""`Send` and `Planned`: a job's data before it is sent. Every send path takes these, and passes the options on."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ _CHECK_ONCE_TIMEOUT_S: Final = 1.0
 """The timeout for reading a job's status once, after a wait that was shorter than the polling interval."""
 _IDS_PER_CALL: Final = 250
 _BYTES_PER_CALL: Final = 4 << 20
-"""Keeps large results from holding up the server, and the other calls on the connection."""
+"""The most result bytes to read per call, so that large results delay neither the server nor the connection."""
 _BUFFER: Final = 10_000
 _PAUSES_S: Final = (0.02, 0.1, 0.5, 1.0)
 
@@ -91,7 +91,7 @@ class QueueWaiter:
         self._loop = asyncio.get_running_loop()
         self._waits: dict[str, WaitedJob] = {}
         self._due: dict[str, None] = {}
-        """Jobs to poll now."""
+        """The ids of the jobs to poll now."""
         self._round: list[str] = []
         """Jobs that the current polling round has not reached yet."""
         self._wake = asyncio.Event()
@@ -120,7 +120,7 @@ class QueueWaiter:
                 return await future
         except TimeoutError:
             if future.done() and not future.cancelled():
-                return future.result()  # it arrived together with the timeout
+                return future.result()  # the status arrived at the same time as the timeout
             return wait.status or await self._check_once(job_id, timeout_s)
         finally:
             self._endless_waits -= timeout_s is None
@@ -141,7 +141,7 @@ class QueueWaiter:
         self._fail(tuple(self._waits), DisconnectedError("the connection was closed while it waited", sent=False))
         self._task.cancel()
 
-    # The background task
+    # Methods that run in the background task
 
     async def _run(self) -> None:
         messages = await self._subscribe()
@@ -172,7 +172,8 @@ class QueueWaiter:
         messages = self._listener.subscribe(keys(self.queue).results, buffer=_BUFFER)
         for pause_s in chain(_PAUSES_S, repeat(POLL_S)):
             try:
-                if self._listener.wire is None:  # connect first, or the connect would subscribe a second time
+                # Connect before subscribing, or connecting would send the subscription a second time.
+                if self._listener.wire is None:
                     await self._listener.execute("PING")
                 return await messages.__aenter__()
             except (ServerError, ConnectError) as error:
@@ -185,7 +186,7 @@ class QueueWaiter:
         return None
 
     async def _read(self, messages: AsyncSubscription) -> None:
-        """Mark jobs for polling as their ends are published."""
+        """Mark each awaited job for polling when a message announces that it has ended."""
         waits, due = self._waits, self._due
         try:
             while (message := await messages.get()) is not None:
@@ -197,7 +198,7 @@ class QueueWaiter:
         except EchoMQError as error:
             self._warn_polling_only(error)
         else:
-            self.close()  # its connector was closed
+            self.close()  # the subscription has ended because its connector was closed
 
     async def _warn_if_no_worker(self) -> None:
         if self._endless_waits:
@@ -259,8 +260,6 @@ class QueueWaiter:
             await self._wake.wait()
         finally:
             timer.cancel()
-
-    # Cleanup
 
     def _fail(self, ids: Iterable[str], error: BaseException) -> None:
         for job_id in ids:

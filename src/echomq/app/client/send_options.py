@@ -75,7 +75,7 @@ class Dedup:
 
 
 class NamedJob(Protocol):
-    """The part of a job, with or without options, that a callback option needs."""
+    """The interface of a job, with or without send options, that is given as a callback such as `on_success`."""
 
     @property
     def job(self) -> Any: ...
@@ -128,24 +128,24 @@ class Place(Enum):
     """Where the server stores an option."""
 
     KEYS = auto()
-    """In the names of the job's keys."""
+    """The option is part of the names of the job's keys."""
     ROW = auto()
-    """In the job's row and the sets that hold its id. The option is a verb argument that plain bulk calls lack."""
+    """The option is stored in the job's row and in the sets that hold its id. A plain bulk call cannot carry it."""
     ENVELOPE = auto()
-    """In the payload (protocol §13), where only workers read it."""
+    """The option is stored in the payload (protocol §13), where only workers read it."""
     ENVELOPE_END = auto()
-    """At the end of the payload, where scripts can find it, as a timestamp that is computed at send time."""
+    """The option is stored at the end of the payload, where scripts find it, as a timestamp computed at send time."""
 
 
 class Use(Flag):
     """Where an option is allowed, besides on a single send."""
 
     JOB = auto()
-    """In `@mq.job(...)`, as a default that each send carries."""
+    """The option is allowed in `@mq.job(...)`, and that default is sent with every job."""
     CODE = auto()
-    """In `@mq.job(...)`, as a default that stays in the code: a field of `JobOptions` with the same name."""
+    """The option is allowed in `@mq.job(...)`, and that default is not sent: it is the same field of `JobOptions`."""
     CHILD = auto()
-    """On a child job in a flow."""
+    """The option is allowed on a child job in a flow."""
     CALLBACK = auto()
     SCHEDULE = auto()
     COPY = auto()
@@ -154,7 +154,7 @@ class Use(Flag):
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """A row of `OPTIONS`."""
+    """The definition of one send option: an entry in the `OPTIONS` table."""
 
     keyword: str
     """The keyword in `options(...)` and, with dashes, in `echomq send`. Empty if the option is set in another way."""
@@ -280,13 +280,13 @@ _row_options: Final = attrgetter(*_IN_ROW)
 _AS_TEXT: Final = tuple(
     name for name in _IN_ROW if name not in ("debounce_or_throttle", "dedup", "lane_by", "lane", "priority")
 )
-"""The row options that bypass `options_of`, because the server takes them as text under their own names."""
+"""The options stored in a job's row that the server takes as text under their own names. They bypass `options_of`."""
 _server_option_values: Final = attrgetter("when.at_ms", "when.delay_ms", "lane", "priority", *_AS_TEXT)
 _EXPIRY: Final = re.compile(rb',"expires_ms":\d+}$')
 
 
 def copied(stored: object, place: Place) -> dict[str, Any]:
-    """Return the options stored in `place` that a copy of a job keeps.
+    """Return the options that a job keeps when it is sent again, limited to those that are stored in `place`.
 
     `stored` has the options as attributes, as an `Envelope` does.
     """
@@ -329,11 +329,11 @@ class SendOptions(Record, frozen=True, dict=True):
     priority: int | None = None
     id: str | None = None
     own_id: str | None = None
-    """Stored in the job's row as well as in its envelope."""
+    """The id that the sender chose for the job. It is stored in the job's row as well as in its envelope."""
     on_success: str | None = None
     on_failure: str | None = None
     send_on_dead: str | None = None
-    """This and the two fields above name the send's callbacks, which override those in the worker's code."""
+    """The name of this send's `on_dead` callback. Like the other callback names, it overrides the worker's code."""
     on_dead: str | None = None
     """The name of the `on_dead` callback in the job's definition, in case the job dies outside a worker."""
     debounce_or_throttle: Debounce | Throttle | None = None
@@ -375,7 +375,10 @@ class SendOptions(Record, frozen=True, dict=True):
         return self
 
     def refusal(self, use: Use, where: str) -> str | None:
-        """Describe the first option that `use` does not allow ("a lane, which {where}: leave out ..."), if any."""
+        """Return an error text for the first option that is set but not allowed in `use`, or None if there is none.
+
+        The text has the form "a lane, which {where}: leave out ...".
+        """
         for option in () if self is NO_OPTIONS else _NOT_ALLOWED[use]:
             if (value := getattr(self, option.name)) is not None and value != getattr(NO_OPTIONS, option.name):
                 return f"{option.noun or option.keyword}, which {where}: leave out {option.how_given}"
@@ -442,8 +445,8 @@ class SendOptions(Record, frozen=True, dict=True):
         if self.callbacks:
             out["callbacks"] = self._stored_callbacks()
         if self.dedup is not None and self.dedup.replace:
-            # This payload may replace the payload of a job that has a different due time, and that job may keep its
-            # time.
+            # Mark the due time as unknown. This payload may replace that of an existing job, which may keep its own,
+            # different due time.
             out["at_ms"] = False
         elif self.when.at_ms is not None:
             out["at_ms"] = self.when.at_ms
@@ -451,7 +454,7 @@ class SendOptions(Record, frozen=True, dict=True):
             out["delay_ms"] = self.when.delay_ms
         if on_dead := self.send_on_dead or self.on_dead:
             out.pop("on_dead", None)
-            out["on_dead"] = on_dead  # keep it last, because schedule templates are compared as bytes
+            out["on_dead"] = on_dead  # keep this field last, because schedule templates are compared as bytes
         return out
 
     def with_expiry(self, encoded: bytes, now_ms: int) -> bytes:
@@ -472,7 +475,7 @@ class SendOptions(Record, frozen=True, dict=True):
 
     @property
     def is_bulk(self) -> bool:
-        """Whether the job can go in a plain bulk call: its id is newly minted, and it has no row options."""
+        """Whether the job fits a plain bulk call: it has no given id or due time, and no options stored in its row."""
         return self is NO_OPTIONS or not (self.when.is_given or self._has_row_options or self.id)
 
     @property

@@ -38,9 +38,10 @@ def any_ordered(jobs: Iterable[Send]) -> bool:
 
 
 def sections(jobs: Sequence[Send]) -> Iterator[slice]:
-    """Split jobs into sections that must be sent in sequence. Within a section, flows may be sent last, concurrently.
+    """Split jobs into sections that must be sent one after another, to keep the order of ordered lanes.
 
-    A section ends before a job that shares an ordered lane with one of the section's flows.
+    Within a section, flows may be sent last, concurrently. So a section ends before a job that shares an ordered lane
+    with one of the section's flows.
     """
     start = 0
     flow_lanes: Lanes = set()

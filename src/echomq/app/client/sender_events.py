@@ -55,7 +55,7 @@ def announce_added(queue: str, admitted: Admitted, *, events: bool) -> Call[None
 
 
 def observed(work: Call[T] | Plan[T], *, events: bool) -> Call[T] | Plan[T]:
-    """Make a verb announce what it does, if there are observers or events are on."""
+    """Wrap a verb so that the jobs that it adds or cancels are announced, if there are observers or events are on."""
     if not events and not is_observed():
         return work
     return each_trip_through(one(work) if isinstance(work, Call) else work, _CallObserver(events=events).watch)
@@ -74,7 +74,7 @@ class _CallObserver:
         self._publications: list[Call[None]] = []
 
     def watch(self, trip: RoundTrip) -> Plan[Any]:
-        """Make a round trip, and announce what it did."""
+        """Make a round trip. Then notify observers of the jobs that it added or cancelled, and publish their events."""
         answer = yield list(map(self._recorded, trip)) if isinstance(trip, list) else self._recorded(trip)
         if self._steps:
             yield from self._announce()
@@ -104,7 +104,7 @@ class _CallObserver:
         from echomq.runtime.events.publisher import publication
 
         hub.emit(step)
-        # A cancel is published by its script.
+        # Don't publish a cancellation here, because the cancel script has already published it.
         if self._events and not isinstance(step, Cancelled) and (call := publication(step)) is not None:
             self._publications.append(call)
 

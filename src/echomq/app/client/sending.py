@@ -61,7 +61,8 @@ Sent: TypeAlias = tuple[list[Send], list[str], list[Answer]]
 
 def send(mq: Connected, job: Send, payload: bytes, in_watch: bool = False) -> Admitted:
     """Enqueue an envelope that has no expiry yet. The reply has a new id, or that of the job holding the dedup key."""
-    if mq.send_hooks and not in_watch and is_watched(mq):  # a wrapper would cost every send a call
+    # Check here and not in a wrapper function, which would add a function call to every send.
+    if mq.send_hooks and not in_watch and is_watched(mq):
         with WatchedSend(mq, [job]) as watch:
             return watch.admitted(send(mq, job, payload, in_watch=True))
     backend, queue, options = mq.backend, job.queue, job.options
@@ -221,7 +222,8 @@ class _Batch:
     def _add_calls(self, job_indexes: Iterable[int]) -> None:
         """Build the calls for the jobs at these indexes.
 
-        A queue's jobs with options keep their order, because lanes take turns in the order of their first jobs.
+        Within a queue, the jobs that have options stay in the given order, because lanes take turns in the order of
+        their first jobs.
         """
         plain: defaultdict[str, list[int]] = defaultdict(list)
         with_options: defaultdict[str, dict[int, bytes]] = defaultdict(dict)
@@ -398,7 +400,8 @@ async def _asend_batches(mq: Connected, chunks: Iterable[Chunk | None], record: 
                 await asyncio.sleep(0)
                 continue
             if not sending:
-                await mq.backend.connections.for_this_loop()  # raise its error directly, since nothing has been sent
+                # Raise a connection error directly, since nothing has been sent.
+                await mq.backend.connections.for_this_loop()
             while sending:
                 record(await sending.pop(0))
             sends, payloads = chunk

@@ -34,11 +34,11 @@ class ServerClock:
 
     @property
     def is_stale(self) -> bool:
-        """Whether it is time to call `read` again. A large jump of the host's clock, either way, also counts."""
+        """Whether the clock offset must be measured again, because it is old or the host's clock has jumped far."""
         return self._read_ms is None or not 0 <= wall_clock_ms() - self._read_ms < _MAX_AGE_MS
 
     def read(self) -> Plan[None]:
-        """Measure the offset from the server's clock. It is zero unless the round-trip time cannot explain it."""
+        """Measure the offset from the server's clock. A difference within the round-trip time counts as zero."""
         sent_ms = wall_clock_ms()
         with suppress(ServerError, WireError):  # the caller's next call reports the error
             server_ms: int = yield discovery.clock()

@@ -44,7 +44,10 @@ class _Stored(_Job, frozen=True):
 
 
 def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
-    """Return the job, with its id assigned and its `result_ttl` raised, and its text. `payload` has no expiry yet."""
+    """Serialize a job as text. Return the job, with an id assigned and its `result_ttl` raised, and the text.
+
+    `payload` has no expiry yet.
+    """
     if job.options.dedup is not None and job.options.dedup.replace:
         raise InvalidInputError(
             f"job {job.name!r} would replace another's arguments, which the outbox does not take, because its rows "
@@ -52,7 +55,7 @@ def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
         )
     if job.children and any_ordered([job]):
         job = with_ids(job)
-    # `lane` is already resolved.
+    # Drop `lane_by`, because `lane` has already been derived from it.
     options = replace(job.options, id=job.options.id or mint(), queue=job.queue, lane_by=None)
     top = _stored(Planned(replace(job, options=options), payload))
     stored = _Stored(1, wall_clock_ms(), options=top.options, envelope=top.envelope, children=top.children)

@@ -1,7 +1,8 @@
 """One listener's subscription to the items that a job's runs publish.
 
-All subscriptions of an event loop share one connection. Each has a task, so a listener never waits to subscribe or to
-unsubscribe. A push may be lost at any time, because `stream_reader.py` can read the same items from the stored list.
+All subscriptions of an event loop share one connection. Each runs in its own task, so a listener never waits to
+subscribe or to unsubscribe. Losing a published item (a push) is harmless, because `stream_reader.py` can read the same
+items from the stored list.
 """
 
 from __future__ import annotations

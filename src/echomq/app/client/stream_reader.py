@@ -28,7 +28,7 @@ from echomq.wire.outage import is_outage
 _SHORTEST_PAUSE_S: Final = 0.05
 _LONGEST_PAUSE_S: Final = 0.25
 _PAUSE_WITH_PUSHES_S: Final = 2.0
-"""While pushes arrive, a poll is needed only if one is lost or the worker dies."""
+"""The time between polls while items arrive by pub/sub. A poll is then needed only if a push or the worker is lost."""
 _PAUSE_AFTER_RUN_S: Final = 0.002
 """The pause after a run's last push. It is short because the result is stored soon afterwards."""
 
@@ -155,7 +155,7 @@ class StreamReader:
         job, eager = self._job, self._job.mq.backend.eager
         status: JobStatus = eager.ending(job.id) if eager else (yield statuses(queue, (job.id,)))[0]
         if not (status.is_final or self._is_last_poll):
-            return []  # it was dead, and has just been retried by hand
+            return []  # the job was dead, but has just been retried by hand
         if not isinstance((yield from job.result_of(queue, status)), list):
             raise ResultError(f"job {job.id} has no stream, because it doesn't yield: use get() or await result()")
         self._at, self.is_done = Position(), True
@@ -201,7 +201,8 @@ class StreamReader:
         quiet_s = time.monotonic() - self._last_item_at
         self._pause_s = min(max(quiet_s / 10, _SHORTEST_PAUSE_S), _LONGEST_PAUSE_S)
         push = self._last_push
-        if push is not None and push.token == self._token and push.total == self._at.items:  # no push is overdue
+        # If the last push covered all the items read so far, pushes are keeping up and can be relied on.
+        if push is not None and push.token == self._token and push.total == self._at.items:
             after_run_s = min(max(quiet_s, _PAUSE_AFTER_RUN_S), self._pause_s)
             self._pause_s = after_run_s if push.run_has_ended else _PAUSE_WITH_PUSHES_S
 

@@ -38,7 +38,10 @@ def caller_to_warn(timeout_s: float | None) -> str | None:
 
 
 def warning_if_long(wait: Coroutine[Any, Any, T], awaited_id: str, timeout_s: float | None) -> Coroutine[Any, Any, T]:
-    """Add the warning to a wait. Call this in the job's context; the result may run on another thread's loop."""
+    """Wrap the coroutine `wait` so that it warns if the running job waits long for another job.
+
+    Call this in the job's context. The returned coroutine may run on another thread's loop.
+    """
     if (caller := caller_to_warn(timeout_s)) is None:
         return wait
     import asyncio  # imported lazily: a blocking sender starts faster without it

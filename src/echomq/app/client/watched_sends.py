@@ -18,7 +18,7 @@ _Sent = TypeVar("_Sent", bound=tuple[list[Send], list[str], list[Any]])
 
 @dataclass(frozen=True, slots=True)
 class Watcher:
-    """The `before_enqueue` hook of a middleware that has `_after_send` too."""
+    """Wraps the `before_enqueue` hook of a middleware that also gets each send's outcome, through `_after_send`."""
 
     mq: Connected | None
     before: SendHook

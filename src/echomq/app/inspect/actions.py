@@ -38,7 +38,7 @@ _ALLOWED_PLACES: Final = {
     "remove": (set(PLACES) - {"active", "completed"}, "cancel them first"),
     "resend": ({"completed"}, "only completed jobs are sent again, so name the state completed"),
 }
-"""For each action, the places that it applies to, and the error text for any other place."""
+"""For each action, the job states (search places) that it applies to, and the error text for any other state."""
 
 
 class FoundJob(NamedTuple):
@@ -77,7 +77,7 @@ class Outcome(NamedTuple):
 
     @property
     def besides(self) -> str:
-        """The text about `along` and `cancelled` to append to a sentence about `done`."""
+        """The end of the summary: how many other jobs of the flows were retried, and how many had been cancelled."""
         along = f", and {self.along:,} more of the same flows" if self.along else ""
         return along + (f"; {self.cancelled:,} had been cancelled" if self.cancelled else "")
 
@@ -100,7 +100,8 @@ def targets(
         state = query.places[0].replace("failing", "retrying")
         raise InvalidInputError(f"cannot {action} {state} jobs: {why_not}")
     only_retrying = action == "promote" and places == ("failing",)
-    if only_retrying:  # a queue tracks only 200 retrying jobs, and an outage makes more
+    # Search the scheduled jobs too, because a queue tracks only 200 retrying jobs and an outage can cause more.
+    if only_retrying:
         places = ("scheduled", "failing")
     search = Search(queues, replace(query, places=places), progress=progress)
     found: dict[tuple[str, str], State] = {}

@@ -100,7 +100,10 @@ class ValueWriter:
         return self.mask(name, value)
 
     def _mask_records(self, value: object) -> None:
-        """Mask, in place, each `Success` and `Failure` record in a value, as the page of the record's job would."""
+        """Apply the mask, in place, to each `Success` and `Failure` record in a value.
+
+        Each record is masked as it would be on the page of the job that it describes.
+        """
         if isinstance(value, list):
             for item in cast("list[object]", value):
                 self._mask_records(item)

@@ -1,4 +1,4 @@
-"""Lists the completed jobs of several queues in one merged order, and has the hint to show if none are kept."""
+"""Lists the completed jobs of several queues in one merged order. Also defines the hint shown if none are kept."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ def revival(chosen: Collection[Place], scope: Scope) -> Plan[Revival]:
 
 
 class _Flows:
-    """The parts of flows that have been read."""
+    """The jobs that have been read so far while planning a retry, and their parent and child links."""
 
     def __init__(self, scope: Scope) -> None:
         self._scope = scope

@@ -45,7 +45,11 @@ def headline(error: str | None) -> str:
 
 
 def says(error: str, text: str, *, match_case: bool) -> bool:
-    """Whether `text` occurs in the error's `messages`, or is a failure group's wildcard line that the error matches."""
+    """Whether an error matches a search text.
+
+    The text must occur in the error's `messages`, or be a line with wildcards, as shown for a group of failures, that
+    matches the error.
+    """
     fold = str if match_case else str.casefold
     if fold(text) in fold(messages(error)):
         return True

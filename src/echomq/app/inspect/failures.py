@@ -28,19 +28,19 @@ class FailureInfo:
     name: str | None
     """The jobs' name."""
     error: str
-    """The first line, with a star where the jobs differ."""
+    """The first line of the jobs' errors, with a star where the errors differ."""
     count: int
     """The number of jobs in the group."""
     dead: int
-    """How many of them are dead."""
+    """How many of the group's jobs are dead."""
     retrying: int
-    """How many of them are retrying."""
+    """How many of the group's jobs are retrying."""
     first_death: datetime | None
-    """When the first of them died, in UTC."""
+    """When the first of the group's jobs died, in UTC."""
     last_death: datetime | None
-    """When the last of them died."""
+    """When the last of the group's jobs died."""
     example: str
-    """The id of the newest of them."""
+    """The id of the group's newest job."""
     at_least: bool
     """Whether there may be more jobs, because not all of the queue's jobs were scanned."""
     first_failure: datetime | None = None
@@ -52,7 +52,9 @@ class FailureInfo:
 def failures(
     queues: Sequence[str], times: TimeRange, scan: int = SCAN, error: str | None = None
 ) -> Plan[tuple[list[FailureInfo], list[str]]]:
-    """Return the groups, largest first, and the queues that have more than `scan` jobs to examine.
+    """Group failed jobs by name and error.
+
+    Return the groups, largest first, and the queues that have more than `scan` jobs to examine.
 
     A job that is being retried has not ended, so it counts if it was sent before the end of `times`.
     """

@@ -139,13 +139,15 @@ class _Shape:
         while more := self._tops_above([job_id, *filter(graph.jobs.__contains__, self.below)]) - tops:
             tops |= more
             self._descend(tops)
-        # Without `keep_info`, a completed job has no record of its parents. They have lower ids, and list it as a
-        # child, so read the preceding ids.
+        # Without `keep_info`, a completed job has no record of its parents. Its parents have lower ids and list it as a
+        # child, so read the preceding ids to find them.
         if len(tops) == 1 and graph.state(top := min(tops)) == "completed" and not graph.parents[top]:
             self.near.add((top, -REACH, 0))
             self.wanted.update(parent for job in graph.jobs.values() for _, parent in job.parents[:1])
-            self._lacks_children |= not graph.jobs[top].processed.total  # after a day, only its children have the link
-        reach = REACH if len(tops) > 1 else 1  # the flow's other last jobs are siblings of these
+            # A completed parent forgets its children after a day, and then only the children record the link.
+            self._lacks_children |= not graph.jobs[top].processed.total
+        # If the flow has more last jobs, they are siblings of those found and so have nearby ids.
+        reach = REACH if len(tops) > 1 else 1
         self.near.update((top_id, -reach, reach) for top_id in sorted(tops)[:: REACH // 2])
         members = [key for key in self.below if key in graph.jobs and self._lacks_children]
         self.last = max((child for member in members for child in (member, *graph.children[member])), default="")
@@ -157,7 +159,9 @@ class _Shape:
             parents = list(graph.parents[job_id])
             above_first = next(iter(graph.parents[parents[0]]), None) if parents else None
             if len(parents) > FEW and (parents[0] not in graph.jobs or above_first):
-                del parents[1:]  # the other parents are in the same large group, which their own parent counts
+                # Follow only the first parent: the others are in the same large group, and are counted under that
+                # group's parent.
+                del parents[1:]
             self.wanted.update(parents)
             found = [parent for parent in parents if parent in graph.jobs]
             if not found:
@@ -245,7 +249,10 @@ class _Shape:
                 self.below[last] = [self.below.pop(key) for key in stretch[1:]][-1]
 
     def levels(self) -> dict[str, int]:
-        """Return each part's level, which is as late as its parents allow. Within a level, siblings are adjacent."""
+        """Return each part's level in the picture. A part is placed on the highest level that is below all its parents.
+
+        Within a level, siblings are adjacent.
+        """
         waiting = Counter(child for children in self.below.values() for child in children)
         depths, order = defaultdict[str, int](int), [_TOP]
         for key in order:

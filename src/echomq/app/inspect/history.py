@@ -31,19 +31,22 @@ class HistoryPoint:
     completed: int
     """The number of completed jobs."""
     failed: int
-    """Failed attempts, including the last ones of jobs that died."""
+    """The number of failed attempts, including the last attempts of jobs that died."""
     dead: int
-    """The failed attempts that made their job dead."""
+    """The number of failed attempts after which the job was dead."""
     rate: float
     """Completions per second."""
     mean_wait: timedelta | None
-    """The mean time from due to first start. It is sampled once a worker runs over 8 jobs of a name per second."""
+    """The mean time from a job's due time to its first start.
+
+    It is based on a sample once a worker runs over 8 jobs of one name per second.
+    """
     max_wait: timedelta | None
-    """The longest of those waits."""
+    """The longest time from a job's due time to its first start."""
     mean_run: timedelta | None
     """The mean duration of the completed and failed runs."""
     max_run: timedelta | None
-    """The longest of those runs."""
+    """The longest duration of a completed or failed run."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,15 +54,15 @@ class JobHistory(HistoryPoint):
     """The runs of one queue and job name. The fields that it shares with `HistoryPoint` cover the whole period."""
 
     queue: str
-    """The queue."""
+    """The queue's name."""
     name: str
     """The job's name. It is `(unknown)` for names that the worker did not know, and `(all)` for a total."""
     points: tuple[HistoryPoint, ...]
-    """Each minute, hour or UTC day of the period, oldest first."""
+    """One point for each minute, hour or UTC day of the period, oldest first."""
 
 
 class Recorded(NamedTuple):
-    """The job names that have a history in a queue, and the time of its server."""
+    """The job names that have a history in a queue, and the current time on the queue's server."""
 
     queue: str
     names: tuple[str, ...]

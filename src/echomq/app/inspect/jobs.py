@@ -45,15 +45,15 @@ class AttemptInfo:
     started: datetime | None
     """When the attempt started."""
     finished: datetime | None
-    """When it ended."""
+    """When the attempt ended."""
     worker: str | None
-    """The name of its worker."""
+    """The name of the worker that ran the attempt."""
     error: str
     """Up to 500 characters of the error, without a traceback. It is `stalled` if the worker was lost."""
     error_class: str | None = None
     """The exception's class with its module, such as `builtins.KeyError`. None if the job raised nothing."""
     step: str | None = None
-    """The name of the step in which it failed."""
+    """The name of the step in which the attempt failed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +61,7 @@ class StepInfo:
     """A step, cursor or wait that a job that resumes has recorded."""
 
     name: str
-    """The name that the job gave it."""
+    """The name that the job gave the step, cursor or wait."""
     kind: str
     """`"step"`, `"cursor"`, `"sleep"`, `"signal"` or `"gather"`."""
     at: datetime | None
@@ -96,45 +96,45 @@ class JobInfo:
     due: datetime | None = None
     """When the job may start, if it is scheduled, or is pending in an ordered lane that waits for it."""
     started: datetime | None = None
-    """When its latest attempt started. This and `worker` appear within 0.35 seconds of the start."""
+    """When the job's latest attempt started. This field and `worker` are set within 0.35 seconds of the start."""
     finished: datetime | None = None
-    """When it completed or died."""
+    """When the job completed or died."""
     worker: str | None = None
-    """The name of the worker that runs it, or ran it."""
+    """The name of the worker that is running the job, or that ran it."""
     progress: float | str | None = None
-    """The last progress that it reported."""
+    """The last progress that the job reported."""
     error: str | None = None
-    """Its last error, with the traceback."""
+    """The job's last error, with the traceback."""
     why: str | None = None
     """Why the job is waiting, in words."""
     attempts: int | None = None
     """How often a worker has claimed the job, including after waits. For what `max_attempts` counts, see `attempt`."""
     failures: int | None = None
-    """How often it has failed."""
+    """How many times the job has failed."""
     stalled: int | None = None
-    """How often it has stalled, that is, lost its worker."""
+    """How many times the job has stalled, that is, lost its worker."""
     failed_attempts: tuple[AttemptInfo, ...] | None = field(default=None, repr=False)
-    """Its first failed attempt and the latest 19, oldest first, even from before a `retry()`. None in listings."""
+    """The job's first and latest 19 failed attempts, oldest first, even from before a `retry()`. None in listings."""
     result: Any = field(default=None, repr=False)
-    """Its return value. Listings have it as plain JSON, unless it is over 4 kB or a codec has encoded it."""
+    """The job's return value. Listings have it as plain JSON, unless it is over 4 kB or a codec has encoded it."""
     own_id: str | None = None
     """The id that the sender gave with `options(own_id=...)`."""
     priority: int | None = None
-    """Its priority, from -100 to 100."""
+    """The job's priority, from -100 to 100."""
     steps: tuple[StepInfo, ...] | None = field(default=None, repr=False)
     """The steps, cursors and waits that a job that resumes has recorded, oldest first. None in listings."""
     placeholders: tuple[tuple[int | str, str], ...] = field(default=(), repr=False)
-    """The arguments that its children's results fill, such as `(0, "results()")`. They are None in `args`."""
+    """The arguments that are filled with children's results, such as `(0, "results()")`. They are None in `args`."""
     attempt: int | None = None
-    """The number of its latest attempt, as `max_attempts` counts them, or 0. Waits, snoozes and stalls don't count."""
+    """The job's latest attempt number, as `max_attempts` counts, or 0. Waits, snoozes and stalls don't count."""
     waits_for: str | None = None
     """The current wait of a job that resumes, such as `"signal:paid"`, `"sleep:trial"` or `"gather:pack"`."""
     cause: str | None = None
-    """Its `error` in one line, prefixed with the step or the job of its flow that failed. Listings omit the step."""
+    """The job's `error` in one line, prefixed with the step or the flow's job that failed. Listings omit the step."""
     timeline: tuple[SpanInfo, ...] | None = field(default=None, repr=False)
-    """Its waits, runs and steps in order, as far as they are recorded. None in listings and in eager mode."""
+    """The job's waits, runs and steps in order, as far as they are recorded. None in listings and in eager mode."""
     slot: datetime | None = None
-    """Its scheduled time, if it is a run of a schedule or of a backfill."""
+    """The job's scheduled time, if it is a run of a schedule or of a backfill."""
 
 
 @dataclass(slots=True)

@@ -29,34 +29,37 @@ class LaneInfo:
     id: str
     """The lane's id."""
     depth: int
-    """The number of its pending jobs."""
+    """The number of pending jobs in the lane."""
     claimable: int
-    """How many of its pending jobs may start now, given its pause and limits."""
+    """How many of the lane's pending jobs may start now, given its pause and limits."""
     active: int
-    """The number of its active jobs."""
+    """The number of active jobs in the lane."""
     oldest: str | None
-    """The id of its oldest pending job."""
+    """The id of the lane's oldest pending job."""
     oldest_age: timedelta | None
-    """How long that job has been due."""
+    """How long the lane's oldest pending job has been due."""
     limit: int | None
-    """Its concurrency limit, or None."""
+    """The lane's concurrency limit, or None."""
     weight: int | None
-    """How many jobs in a row it gets in its turn, or None if no weight is set."""
+    """How many jobs in a row the lane may start in its turn, or None if no weight is set."""
     paused: bool
-    """Whether it is paused, with or without an end."""
+    """Whether the lane is paused, with or without an end time."""
     why: str | None
-    """Why it holds its jobs back, in words."""
+    """Why the lane holds its jobs back, in words."""
     rate: str | None = None
-    """The rate in force, as `Lane.rate` takes it."""
+    """The lane's current rate limit, in the format that `Lane.rate` takes."""
     opens: datetime | None = None
-    """When its rate, pause or order lets the next job start. None if they don't hold it, or the pause has no end."""
+    """When the lane's rate limit, pause or ordering lets the next job start.
+
+    None if none of these holds the lane back, or if the pause has no end.
+    """
     limit_from: SetBy | None = None
     """Where the limit comes from: `"code"` for a job's `lane_limit`, or `"operator"` for `Lane.limit` or a command.
 
     If it is `"operator"` and `limit` is None, the lane is exempt from `lane_limit`.
     """
     rate_from: SetBy | None = None
-    """Where the rate comes from, like `limit_from`."""
+    """Where the rate limit comes from, with the same values as `limit_from`."""
     waits_for: str | None = None
     """The id of the job that an ordered lane waits for, until `opens`."""
 

@@ -28,7 +28,7 @@ MANY_LANES: Final = 1_000
 """A queue with more lanes than this may be summarized from a sample."""
 
 _OLDEST_LANES: Final = 10
-"""Due times are read for this many lanes of each kind: the lanes with the oldest job ids."""
+"""For each hold reason, how many lanes have their due times read. The lanes with the oldest job ids are chosen."""
 
 
 def job_name(job: JobView) -> str | None:
@@ -89,7 +89,10 @@ def lane_hold(lane: LaneView) -> HoldReason | None:
 
 @dataclass(frozen=True, slots=True)
 class Backlog:
-    """A group of pending jobs with the same hold reason (None if not held). `lanes` is 0 unless all are in lanes."""
+    """A group of pending jobs that are held back for the same reason, or not at all (`why` is None).
+
+    `lanes` is 0 unless all of the jobs are in lanes.
+    """
 
     why: HoldReason | None
     jobs: int
@@ -107,7 +110,7 @@ class Backlog:
 
 @dataclass(frozen=True, slots=True)
 class QueueOverview:
-    """A queue as its operator sees it. If `estimated`, `in_lanes` comes from a sample."""
+    """A summary of a queue for operators. If `estimated` is true, the counts in `in_lanes` come from a sample."""
 
     queue: str
     seen: QueueView
@@ -262,7 +265,7 @@ def _total(counts: list[int], lanes: int) -> int:
 def overview(queue: str, *, seen: QueueView | None = None, sample: int | None = None) -> Plan[QueueOverview]:
     """Summarize a queue, including its lanes. Passing a view that was just read saves a call.
 
-    With `sample`, only that many lanes of each kind are read if there are more than `MANY_LANES`.
+    With `sample`, only that many lanes per hold reason are read if there are more than `MANY_LANES`.
     """
     found: QueueView = seen if seen is not None else (yield queue_view.queue(queue))
     samples: Sequence[LaneSample] = ()

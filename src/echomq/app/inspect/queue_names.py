@@ -54,7 +54,7 @@ def queues_with(job_id: str, queues: Sequence[str]) -> Plan[list[str]]:
 
 def others_listed(prefix: str, own: Sequence[str]) -> Plan[list[str]]:
     """Return the indexed queues that have this prefix but are not in `own`. Some may no longer exist."""
-    with suppress(ServerError):  # a user who may not list queues
+    with suppress(ServerError):  # the user may not have permission to list queues
         listed = yield from queue_index.candidates()
         return sorted({queue for queue in listed if queue.startswith(prefix)}.difference(own))
     return []

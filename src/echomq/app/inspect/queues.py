@@ -21,10 +21,13 @@ from echomq.protocol.keys import keys
 from echomq.protocol.views import job_view, job_walk, queue_view
 
 _SAMPLE: Final = 250
-"""How many lanes of each kind to sample per read, divided among the queues that have very many lanes."""
+"""How many lanes to sample per read for each hold reason, divided among the queues that have very many lanes."""
 _SMALLEST_SAMPLE: Final = 25
 _NEXT_JOBS: Final = 10
-"""How many pending and scheduled jobs to check for a name that no worker knows. The oldest in a lane is checked too."""
+"""How many of a queue's next pending and scheduled jobs to check for a name that no worker knows.
+
+The oldest job that is in a lane is checked too.
+"""
 
 
 @dataclass(frozen=True, slots=True)

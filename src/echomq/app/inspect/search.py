@@ -77,16 +77,16 @@ class Query:
     times: TimeRange = ANY_TIME
     """The range for a job's end time or, if it has not ended, its send time."""
     match_case: bool = False
-    """Applies only to `error`."""
+    """Whether the `error` filter is case-sensitive. This affects no other filter."""
     reverse: bool = False
     oldest_first: bool = False
-    """The order of completed jobs, which `reverse` does not affect."""
+    """Whether completed jobs are listed oldest first. `reverse` does not affect their order."""
     writer: ValueWriter = field(default_factory=ValueWriter, compare=False)
     """Formats a job's values. `text` is searched for in the formatted values."""
     whole: bool = False
     """Whether to read long values in full even if they are not searched."""
     waits_for: str | None = None
-    """A kind of wait, such as `signal`, or a whole entry, such as `signal:paid`."""
+    """The wait that a job must be in: a kind of wait, such as `signal`, or a specific wait, such as `signal:paid`."""
 
     @property
     def filters(self) -> bool:
@@ -247,7 +247,7 @@ class Search:
         )
 
     def _enter_lanes(self, ids: Iterable[str]) -> None:
-        """Start on these lanes in id order, because their turn order changes with every claim."""
+        """Start searching these lanes in id order, because their turn order changes with every claim."""
         self._lane_ids = deque(sorted(lane_id for lane_id in ids if lane_id > self._lane_id))
         if self._lane_ids and not self._lane_id:
             self._lane_id = self._lane_ids.popleft()

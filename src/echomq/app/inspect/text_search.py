@@ -60,5 +60,5 @@ def _shown(job: JobView, writer: ValueWriter, with_wait: bool) -> Iterator[str]:
     if call.meta:
         yield from writer.named(call.job, (), {name: value for name, value in call.meta.items() if name != _TRACE})
     if not writer.mask:
-        # As `echomq jobs --payload` shows them.
+        # Also search the arguments as raw JSON, which is how `echomq jobs --payload` shows them.
         yield from (msgspec.json.encode(arguments).decode() for arguments in (call.args, call.kwargs) if arguments)

@@ -168,13 +168,13 @@ class _Waits:
         start = min(before.end if before else job.created_ms or end, end)
         kind = before.then if before else "children" if self._is_parent else "scheduled"
         if not after and is_dead and kind != "memo" and before and (self._due_ms or 0) <= start:
-            return []  # that run killed the job
+            return []  # the job died in the run `before`, so no wait follows it
         is_due = bool(after) or not (job.state is State.AWAITING_CHILDREN or (job.at_ms or self._due_ms or 0) > end)
         due = self._due(start, end, is_first=kind == "scheduled" and not before) if is_due else None
         if kind == "scheduled" and before and is_due and due is None:
             kind = "queued"  # a snooze would have set a time, so the run was handed back
         elif kind == "memo" and self._has_run(start, due or end):
-            kind = "scheduled"  # a worker older than 0.4, which records no run times, has run it since
+            kind = "scheduled"  # the job has since been run by a worker older than 0.4, which records no run times
         spans = self._wait(kind, before, after, start, due or end, has_due=due is not None)
         if due is not None and (due < end or not after):
             spans.append(_span("queued", _WORDS["queued"], due, end))

@@ -45,7 +45,7 @@ def trouble_in(queue: str, seen: QueueView, failing: FailingJobs, behind_retries
 def _recent_deaths(queue: str, seen: QueueView) -> Plan[tuple[int, bool]]:
     """Return how many jobs died recently, and whether there may be more."""
     since_ms, listed = seen.now_ms - _RECENT_MINUTES * 60_000, 0
-    with suppress(ServerError):  # the list is only a hint
+    with suppress(ServerError):  # the list of recent deaths is only a hint, so ignore an error in reading it
         listed = min((yield failing_jobs.died_after(queue, since_ms)), seen.dead)
     if listed >= MANY:
         return listed, listed == failing_jobs.MOST_DEATHS

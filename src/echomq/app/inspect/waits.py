@@ -51,7 +51,10 @@ def checked_wait(what: str, given: str | Signal[Any] | None) -> str | None:
 
 
 def waits(queues: Sequence[str], scan: int = SCAN) -> Plan[tuple[list[WaitInfo], list[str]]]:
-    """Return the groups, largest first, and the queues that have more than `scan` scheduled jobs."""
+    """Group jobs by their wait.
+
+    Return the groups, largest first, and the queues that have more than `scan` scheduled jobs.
+    """
     found: list[WaitInfo] = []
     unfinished: list[str] = []
     answers = yield from together(or_refusal(one(job_walk.may_have_jobs(queue, "scheduled"))) for queue in queues)

@@ -43,7 +43,7 @@ def why_job(
     if job.state is State.ACTIVE and not ahead:
         reasons.append("its worker has stopped renewing the lease")
     elif job.state is State.ACTIVE:
-        return load_problem([job_name(job)], workers)  # it may be waiting for a job process
+        return load_problem([job_name(job)], workers)  # an active job may be waiting for a job process
     elif job.state not in (State.PENDING, State.SCHEDULED):
         return None
     elif first := _own_reason(job, seen):

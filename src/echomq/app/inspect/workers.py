@@ -28,39 +28,39 @@ class WorkerInfo:
     name: str
     """The worker's name."""
     host: str | None
-    """The name of its machine."""
+    """The name of the worker's machine."""
     pid: int | None
-    """Its process id."""
+    """The worker's process id."""
     queues: tuple[str, ...]
-    """The queues that it serves."""
+    """The queues that the worker serves."""
     in_hand: int | None
-    """How many active jobs it has."""
+    """How many active jobs the worker has."""
     concurrency: int | None
-    """How many jobs it can run at once. With `concurrency="auto"`, the current number."""
+    """How many jobs the worker can run at once. With `concurrency="auto"`, the current number."""
     lease: timedelta | None
-    """The length of its leases."""
+    """The length of the worker's leases."""
     ids: tuple[str, ...]
-    """The ids of up to 20 of its active jobs in each queue."""
+    """The ids of up to 20 of the worker's active jobs in each queue."""
     jobs: tuple[str, ...] | None = field(repr=False)
     """The names of the jobs that the worker can run."""
     version: str | None
-    """Its version of EchoMQ. Every release before 0.4 reports 0.1.0."""
+    """The worker's version of EchoMQ. Every release before 0.4 reports 0.1.0."""
     started: datetime | None
-    """When it started, in UTC."""
+    """When the worker started, in UTC."""
     uptime: timedelta | None
-    """How long ago it started."""
+    """How long ago the worker started."""
     silent: timedelta
-    """The time since its last heartbeat."""
+    """The time since the worker's last heartbeat."""
     alive: bool
-    """Whether its last heartbeat was recent and, if it has active jobs, within its lease."""
+    """Whether the worker's last heartbeat was recent and, if it has active jobs, less than a lease ago."""
     timed_out: int = 0
-    """How many of its slots are held by functions that keep running in threads after their timeout."""
+    """How many of the worker's slots are held by functions that keep running in threads after their timeout."""
     stuck: bool = False
     """Whether timed-out threads hold every slot, so that the worker cannot start any job."""
     load_problem: str | None = None
-    """Why one of its job processes is not ready, such as the error of a worker-scoped dependency."""
+    """Why one of the worker's job processes is not ready, such as the error of a worker-scoped dependency."""
     cannot_run: tuple[str, ...] = field(default=(), repr=False)
-    """The names of the jobs that it cannot start because of `load_problem`."""
+    """The names of the jobs that the worker cannot start because of `load_problem`."""
 
 
 def workers(queues: Sequence[str]) -> Plan[list[WorkerInfo]]:
@@ -81,7 +81,7 @@ def workers_of(queue: str, now_ms: int) -> Plan[list[WorkerInfo]]:
 
 
 def process_exists(pid: int | None) -> bool:
-    """Whether this host is known to have that process."""
+    """Whether a process with this id is known to exist on this host."""
     return pid is not None and pid > 0 and system.process_exists(pid)
 
 
@@ -104,7 +104,8 @@ def _merged(records: list[tuple[str, LiveWorker]], now_ms: int) -> WorkerInfo:
         pid=_field(info, "pid", int),
         queues=tuple(sorted({queue for queue, _ in records} | set(_texts(info, "queues")))),
         in_hand=active,
-        concurrency=max(slots, default=None),  # its queues share the slots, though some may use only a part
+        # Take the maximum, because a worker's queues share its slots, and some may use only a part of them.
+        concurrency=max(slots, default=None),
         lease=span(lease_ms),
         ids=tuple(job_id for fields in infos for job_id in _texts(fields, "ids")),
         jobs=tuple(_texts(info, "jobs")) if isinstance(info.get("jobs"), list) else None,

@@ -26,7 +26,10 @@ _UNSUPPORTED_ARRAY: Final = type("an array of anything but real numbers", (), {}
 
 
 class Adapted:
-    """An annotation with stand-ins for unsupported enums, the classes that contain them, and pydantic's own types."""
+    """A type annotation, rewritten so that msgspec can handle it.
+
+    Stand-ins replace unsupported enums, the classes that contain them, and pydantic's own types.
+    """
 
     def __init__(self, annotation: Any) -> None:
         self._stand_ins: dict[object, StandIn] = {}
@@ -74,7 +77,8 @@ class Adapted:
             return kind
         stand_in = self._stand_ins[kind] = _stand_in_for(kind)
         if not has_unsupported_enum:
-            stand_in.read = partial(dec_hook, kind)  # for example, an `EmailStr` value is a plain str
+            # Decode through the stand-in, because a value may have another class: an `EmailStr` value is a plain str.
+            stand_in.read = partial(dec_hook, kind)
         elif issubclass(kind, Enum):
             self.enums.add(kind)
             stand_in.read = partial(_member, kind)

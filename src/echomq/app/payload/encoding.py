@@ -40,7 +40,7 @@ class Envelope(msgspec.Struct, frozen=True):
     result_ttl_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_MS)] | None = None
     slot_ms: int | None = None
     since_ms: int | None = None
-    """The schedule's scheduled time before `slot_ms`."""
+    """For a schedule's run, the scheduled time that precedes the run's own (`slot_ms`)."""
     codec: str | None = None
     body: str | None = None
     """`args` and `kwargs` as encoded by the codec, in base64."""
@@ -52,10 +52,10 @@ class Envelope(msgspec.Struct, frozen=True):
     on_success: str | None = None
     on_failure: str | None = None
     send_on_dead: str | None = None
-    """This and the two fields above name the callbacks given for this send."""
+    """The name of the `on_dead` callback given for this send, like `on_success` and `on_failure`."""
     on_dead: Any = None
     at_ms: Any = None
-    """False means that the envelope does not know the job's due time."""
+    """The time for which the job was sent, if any. False means that the envelope does not know the job's due time."""
     delay_ms: Any = None
     takes: Any = None
     """The arguments that are the results of children (`echomq.app.payload.placeholders`)."""
@@ -112,7 +112,7 @@ def write_envelope(
     max_bytes: int,
     unset: Unset | None = None,
 ) -> bytes:
-    """Encode a call by job name, without checking it against a signature. `unset` does not count towards its size."""
+    """Encode a call by job name, without checking it against a signature. `unset` doesn't count towards `max_bytes`."""
     call = b'"args":%b,"kwargs":%b' % (encode_value(args), encode_value(kwargs) if kwargs else b"{}")
     if unset:
         call += b',"unset":%b' % encode_value(unset)
@@ -122,7 +122,8 @@ def write_envelope(
     payload = b"%b,%b%b" % (envelope_head(job), call, b",%b" % encode_value(more)[1:] if more else b"}")
     if len(payload) > max_bytes:
         if unset:
-            write_envelope(job, args, kwargs, more, codec=codec, max_bytes=max_bytes)  # raises if it is still too large
+            # Encode again without `unset`, which raises if the payload is still too large.
+            write_envelope(job, args, kwargs, more, codec=codec, max_bytes=max_bytes)
             return payload
         raise PayloadTooLargeError(
             f"the payload of job {job!r} is {len(payload):,} bytes; "

@@ -25,6 +25,7 @@ def _decimals_as_text(value: object, plain: Any, digits: Any) -> object:
     if isinstance(value := without_root(value), Decimal):
         return digits
     for key, part in parts_of(value):
-        with suppress(LookupError, TypeError):  # the part is a default value, or a validator changed the shape
+        # Skip a part that is not in the JSON: it is a default value, or a validator changed the shape.
+        with suppress(LookupError, TypeError):
             plain[key] = _decimals_as_text(part, plain[key], digits[key])
     return plain

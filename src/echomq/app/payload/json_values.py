@@ -121,7 +121,7 @@ def _dump_models(value: object) -> object:
         return enc_hook(value)
     try:
         return cast("_Model", value).model_dump(warnings=False)
-    except TypeError:  # it has a set of models, which cannot become a set of dicts
+    except TypeError:  # the model contains a set of models, which cannot become a set of dicts
         return cast("_Model", value).model_dump(mode="json", warnings=False)
 
 
@@ -238,7 +238,7 @@ def _difference(value: Any, arrived: Any, style: ErrorStyle, path: str) -> str |
         # In the repeated hour at the end of DST, datetimes of different zones never compare equal.
         return None if value.astimezone(UTC) == arrived.astimezone(UTC) else _mismatch(value, arrived, style, path)
     if type(value) in _PLAIN and type(arrived) not in _SCALARS:
-        return None  # converted to the annotated type
+        return None  # not a change: a plain JSON value was converted to the annotated type
     return _mismatch(value, arrived, style, path)
 
 
@@ -284,7 +284,8 @@ def _first_difference(style: ErrorStyle, pairs: Iterator[tuple[str, object, obje
 def _pairs(
     value: object, arrived: object, style: ErrorStyle, path: str, names: Iterable[str]
 ) -> Iterator[tuple[str, object, object]]:
-    more: Iterable[str] = getattr(value, "model_extra", None) or ()  # these names are data, not schema
+    # The names of a model's extra fields are user data, so messages treat them like values.
+    more: Iterable[str] = getattr(value, "model_extra", None) or ()
     for name in names:
         step = f"[{style.value(name)}]" if name in more else f".{name}"
         yield path + step, getattr(value, name, None), getattr(arrived, name, None)

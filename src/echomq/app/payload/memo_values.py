@@ -1,4 +1,7 @@
-"""`Signal`, and the encoding of step, cursor and signal values. Unlike with results, a failure to store one raises."""
+"""`Signal`, and the encoding of step, cursor and signal values.
+
+A value that cannot be stored raises an error, whereas a job's result that cannot be stored does not.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +78,7 @@ class MemoValue(ReturnValue):
         return data, self.restored(data)
 
     def restored(self, data: bytes) -> Any:
-        """Decode a value. Unlike a result, None has to fit the type too. Raises `SerializationError`."""
+        """Decode a value, or raise `SerializationError`. Unlike in a job's result, None must match the type too."""
         try:
             return self.value(data or b"null")
         except ResultError as error:

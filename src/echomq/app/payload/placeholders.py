@@ -96,7 +96,7 @@ class Child:
     id: str
     """The child's id."""
     result: Any
-    """Its result as plain JSON. For a typed value, pass a placeholder to an annotated parameter."""
+    """The child's result as plain JSON. For a typed value, pass a placeholder to an annotated parameter."""
     error: str | None = None
     """Why the child died, or None if it completed."""
 

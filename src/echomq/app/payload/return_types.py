@@ -79,7 +79,7 @@ def _may_be_plain(annotation: Any, depth: int = 0) -> bool:
             return True
         try:
             is_plain = any(issubclass(kind, plain) or issubclass(plain, kind) for plain in _PLAIN)
-        except TypeError:  # a `TypedDict` or a protocol
+        except TypeError:  # `issubclass` rejects a `TypedDict` or a protocol
             return True
         if is_plain and all(part is NoneType or _may_be_plain(part, depth + 1) for part in get_args(member)):
             return True

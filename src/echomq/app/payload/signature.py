@@ -45,7 +45,10 @@ _decode: Final = msgspec.json.Decoder().decode
 
 
 _Step: TypeAlias = tuple[int, str, Any, Callable[[object], object] | None]
-"""An argument's index among those received, its name in errors, and its parameter's `exact` and `convert`."""
+"""How to convert one received argument.
+
+It has the argument's index, its name in error messages, and the `exact` and `convert` of its `Parameter`.
+"""
 
 
 class MismatchError(EnvelopeError):
@@ -88,14 +91,14 @@ class Parameter:
 
 
 def _converter(annotation: Any) -> Callable[[object], object]:
-    # `msgspec.convert` analyses its type on every call, unless that is a struct.
+    # Wrap the type in a struct for speed: `msgspec.convert` analyses any other type again on every call.
     box: Any = msgspec.defstruct("Box", [("value", annotation)], array_like=True)
 
     def convert(value: object) -> object:
         try:
             return msgspec.convert((value,), box, dec_hook=dec_hook, str_keys=True).value
         except msgspec.ValidationError:
-            pass  # convert again without the box, so that the error's path doesn't include it
+            pass  # convert again without the wrapper struct, so that the error's path doesn't include it
         return msgspec.convert(value, annotation, dec_hook=dec_hook, str_keys=True)
 
     return convert
@@ -369,7 +372,8 @@ def _parameter(job: str, function: Callable[..., object], declared: inspect.Para
         found = Parameter(hint)
     except TypeError as error:
         raise JobDefinitionError(f"{refusal}: {annotation_error(error)}") from None
-    except (NameError, AttributeError) as error:  # in a field of a class that the annotation names
+    # The annotation names a class, and a field of that class uses an undefined name.
+    except (NameError, AttributeError) as error:
         raise _unresolved(job, error) from error
     required = declared.default is _EMPTY and declared.kind not in _VARIADIC
     if required and found.convert and not found.exact and (kind := uncarried_class(found.adapted.annotation)):

@@ -73,8 +73,9 @@ def _models(parts: Iterable[tuple[int | str, object]], above: Path) -> Iterator[
 
 
 def _keys(model: Any) -> dict[str, str]:
-    """Map the name of each field that is sent to its key in JSON."""
-    fields: dict[str, Any] = getattr(model.__class__, "model_fields", {})  # `is_model` also accepts look-alikes
+    """Map the name of each of a model's serialized fields to its key in JSON."""
+    # `is_model` also accepts classes that only resemble pydantic models, and may lack this attribute.
+    fields: dict[str, Any] = getattr(model.__class__, "model_fields", {})
     return {name: field.serialization_alias or name for name, field in fields.items() if not field.exclude}
 
 

@@ -21,7 +21,7 @@ log: Final = logging.getLogger("echomq.worker")
 
 _KEEP_MS: Final = 3_600_000
 _is_starting: Final = ContextVar("echomq is starting", default=False)
-"""True in the startup hooks, which may send jobs themselves."""
+"""True while the startup hooks run, because they may send jobs themselves."""
 
 
 class AlwaysEager(Eager):

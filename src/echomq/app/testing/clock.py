@@ -13,7 +13,7 @@ from echomq.protocol.verbs.for_tests import MAX_SHIFT_MS, MovedTimes, keys_with_
 
 
 class TestedQueues(Protocol):
-    """The part of a test that the clock uses."""
+    """The interface through which `Clock` reaches a running test's queues."""
 
     @property
     def mq(self) -> Client: ...

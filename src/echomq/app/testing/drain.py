@@ -232,7 +232,7 @@ async def run_all(
         finally:
             await _make_due(mq, job_log.set_aside)
         retried = await _make_due(mq, job_log.awaiting_retry) if how.retries else 0
-        # A job may have sent to a new queue.
+        # List the queues again, because a job may have sent another job to a new queue.
         served, current = current, await mq.arun(queues())
         if not retried and set(current) <= set(served):
             break

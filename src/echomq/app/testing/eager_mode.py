@@ -86,7 +86,7 @@ class EagerJob:
     may_fail: bool = False
     started: datetime | None = None
     finished: datetime | None = None
-    """`started` and `finished` refer to the job's latest run."""
+    """When the job's latest run finished. `started` refers to the same run."""
     failed_attempts: tuple[AttemptInfo, ...] = ()
 
     def children_reply(self, call: Call[Any]) -> Reply:
@@ -167,7 +167,7 @@ class Eager(Trial):
         """Maps the server key of each own id to the job's id."""
         self._on_callers_loop = False
 
-    # Test helpers
+    # The methods behind `mq.clock`, `mq.enqueued()` and `mq.drain()`
 
     @property
     def clock(self) -> Clock:
@@ -190,7 +190,7 @@ class Eager(Trial):
         """Report the number of snoozed jobs. Everything else has already run."""
         return Drained(scheduled=sum(job.ending is _SNOOZED for job in self._jobs.values()))
 
-    # Standing in for the server
+    # Methods that the client calls in place of the server
 
     def admit(self, queue: str, payload: bytes, options: SendOptions) -> Admitted:
         """Run a job and report it as admitted, whatever its outcome."""
@@ -301,7 +301,7 @@ class Eager(Trial):
                 return call.decode(job.children_reply(call))
             case "flow expired":
                 return b"0", ()
-            case "memo fields":  # used to find gathered children, and eager mode has none
+            case "memo fields":  # this call looks for gathered children, which don't exist in eager mode
                 return ()
             case "pause lane for":
                 return None
@@ -316,7 +316,7 @@ class Eager(Trial):
             case _:
                 raise _no_server(f"the verb {call.verb!r}")
 
-    # Running
+    # Methods that run jobs
 
     def _flow(self, tops: Sequence[Planned], nodes: Sequence[Node]) -> Iterator[EagerJob]:
         """Add a flow. Then yield each job when it can run, and the `on_dead` callbacks of those that never can."""
@@ -359,7 +359,10 @@ class Eager(Trial):
         return job.id if job and (job.ending.state is not State.ABSENT or job.ending.result is not None) else None
 
     def _throttled_by(self, queue: str, options: SendOptions) -> str | None:
-        """Return the job whose throttle drops this send. A `replace` throttle only delays, and delays are skipped."""
+        """Return the id of the job whose throttle drops this send, if any.
+
+        A throttle with `replace` never does: it only delays the job, and eager mode skips delays.
+        """
         key = options.key
         if not isinstance(key, Throttle) or key.replace:
             return None
@@ -430,7 +433,7 @@ class Eager(Trial):
         outcome = value if isinstance(value, Outcome) else DONE
         raised = self._raised.get(job.id)
         if raised is not None and not isinstance(raised, Exception | SystemExit):
-            raise raised  # such as a KeyboardInterrupt: meant for the test, and not for the job
+            raise raised  # an exception such as KeyboardInterrupt should stop the test, not fail the job
         job.finished = datetime.now(UTC)
         if isinstance(outcome, Retry | Bury) and outcome.error_class:
             error, _ = split_traceback(outcome.error)
@@ -491,7 +494,7 @@ class Eager(Trial):
         if not isinstance(error, Suspended):
             self._raised[job.id] = error
 
-    # Opening and closing
+    # Methods that enter and leave eager mode
 
     def _open(self) -> None:
         self._use_backend(replace(self.mq.backend, test=self, eager=self))

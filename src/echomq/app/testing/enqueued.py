@@ -61,15 +61,15 @@ class Enqueued:
     lane: str | None = None
     """The lane's name, or its id if no name was recorded."""
     run_at: datetime | None = None
-    """When it is due, in UTC by the server's clock, after any `mq.clock.advance`. None if it can run now."""
+    """When the job is due, in UTC by the server's clock, after any `mq.clock.advance`. None if it can run now."""
     meta: Mapping[str, Any] = field(default_factory=dict[str, Any])
-    """The `meta` that it was sent with."""
+    """The `meta` that the job was sent with."""
     state: State = State.PENDING
     """`PENDING`, `SCHEDULED`, or `AWAITING_CHILDREN` for a flow's parent."""
     failures: int = 0
-    """How often it has failed."""
+    """How many times the job has failed."""
     options: Mapping[str, Any] = field(default_factory=dict[str, Any], compare=False)
-    """Its `timeout`, `expires`, `result_ttl` (as timedeltas), `max_attempts`, `priority` and `dedup`, if given."""
+    """The given options: `timeout`, `expires`, `result_ttl` (as timedeltas), `max_attempts`, `priority`, `dedup`."""
 
     def __str__(self) -> str:
         where = f" in {self.queue}" + (f", lane {self.lane}" if self.lane is not None else "")

@@ -31,11 +31,11 @@ class Trial(ABC):
     @property
     @abstractmethod
     def clock(self) -> Clock:
-        """See `Clock`."""
+        """The test's `Clock`, which fast-forwards scheduled jobs and schedules."""
 
     @abstractmethod
     def ahead_ms(self) -> int | None:
-        """How far the clock is ahead of the server's; None while it is being moved."""
+        """Return how far the test's clock is ahead of the server's, or None while it is being advanced."""
 
     @abstractmethod
     def enqueued(self) -> list[Enqueued]:
@@ -47,7 +47,7 @@ class Trial(ABC):
 
     @abstractmethod
     async def drain(self, how: DrainOptions) -> Drained:
-        """See `EchoMQ.drain`."""
+        """Run every job that is ready or due, and return what ran. See `EchoMQ.drain`."""
 
     @abstractmethod
     def _open(self) -> None:

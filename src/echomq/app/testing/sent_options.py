@@ -26,7 +26,10 @@ def by_name(options: SendOptions) -> dict[str, Any]:
 
 
 def of_stored_job(job: JobView, sent: SendOptions | None) -> dict[str, Any]:
-    """Return the options of a job on the server. `sent` is the original options, if this process sent it with a key."""
+    """Return the options of a job that is stored on the server.
+
+    `sent` holds the options as they were sent, if this process sent the job with a dedup key.
+    """
     try:
         envelope = decode(job.payload)
     except EnvelopeError:

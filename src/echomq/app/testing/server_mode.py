@@ -71,7 +71,7 @@ class ServerTrial(Trial):
 
     @property
     def clock(self) -> Clock:
-        """See `Clock`."""
+        """The test's `Clock`, which fast-forwards scheduled jobs and schedules."""
         return self._clock
 
     def queues(self) -> Plan[tuple[str, ...]]:
@@ -85,7 +85,7 @@ class ServerTrial(Trial):
         return tuple(dict.fromkeys([*self.mq.queues, *own]))
 
     def ahead_ms(self) -> int | None:
-        """How far the clock is ahead of the server's; None while it is being moved."""
+        """Return how far the test's clock is ahead of the server's, or None while it is being advanced."""
         return self._clock.ahead_ms()
 
     def enqueued(self) -> list[Enqueued]:
@@ -101,7 +101,7 @@ class ServerTrial(Trial):
         return (yield from waiting(self.mq, existing))
 
     async def drain(self, how: DrainOptions) -> Drained:
-        """See `EchoMQ.drain`."""
+        """Run every job that is ready or due, and return what ran. See `EchoMQ.drain`."""
         load_imports(self.mq)
         known = {name for trial in self._together for name in trial.mq.names} | remotes_of(self.mq).keys()
         return await run_all(self.mq, self.queues, how, known - self.mq.names.keys())

@@ -34,7 +34,7 @@ PUT_OFF_MS: Final = 1_000
 """The delay for a job that could not start for lack of system resources. It does not use up an attempt."""
 
 current_runner: Final[ContextVar[Runner]] = ContextVar("echomq_runner")
-"""The runner that awaits a router's coroutine."""
+"""The `Runner` of the current job, while it awaits the coroutine that a `Router` returned."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +106,7 @@ class Runner:
         self.freed: Callable[[], None] = _do_nothing
         """Called when a timed-out function has finally returned."""
         self.shutting_down = False
-        """Set at shutdown: a cancelled job is released, even if it raises something else."""
+        """Whether the consumer is shutting down. A cancelled job is then released, whatever exception it raises."""
         self.start: Callable[[ActiveJob], None]
         """Run the handler on a job."""
         if isinstance(handler, Router):
@@ -153,7 +153,7 @@ class Runner:
     def _cancel(self, active: ActiveJob, task: asyncio.Task[None]) -> None:
         active.interrupted = True
         task.cancel()
-        # A task cancelled before its first step never reaches `_end` by itself.
+        # End the job from a callback, because a task that is cancelled before it starts never reaches `_end`.
         task.add_done_callback(partial(self._on_cancelled_task_done, active))
 
     def put_off(self, active: ActiveJob, error: Exception) -> None:

@@ -63,7 +63,7 @@ class HeldJobs:
 
     def _renew(self) -> None:
         while True:
-            # When a job is added, at least half of its lease is left.
+            # It is safe to sleep first, because a job has at least half of its lease left when it is added.
             time.sleep(min(self._lease_ms / 4_000, _RENEW_S))
             with suppress(EchoMQError, OSError):  # the server is down
                 self._keeper.beat()

@@ -18,10 +18,10 @@ class Recorder(Protocol):
     """Decides what is recorded about the runs of one queue."""
 
     kept: Collection[object]
-    """The jobs whose run info is kept. If this is empty, `notes` need not be called for completed jobs."""
+    """The names of the jobs with `keep_info`. If there are none, `notes` need not be called for completed jobs."""
 
     def notes(self, ended: list[ActiveJob]) -> list[Call[int]]:
-        """Return the calls to send before these jobs are settled."""
+        """Return the calls that record these jobs' run info. They must be sent before the jobs are settled."""
         ...
 
     def completed(self, done: list[ActiveJob]) -> None:

@@ -137,13 +137,13 @@ class Settler:
         """The number of jobs whose settlement is under way."""
         self.counts = JobCounts()
         self.has_deliveries = False
-        """A job has died, or completed with a notice for a parent in another queue."""
+        """Whether a job has died, or has completed with a notice to deliver to a parent in another queue."""
         self.has_unanswered = False
-        """A settlement got no reply: call `check_unanswered` before the next `take`."""
+        """Whether a settlement got no reply. If so, call `check_unanswered` before the next `take`."""
         self.lapsed = False
         """Whether a lease was ended because a job's process died, so that a sweep should count the stall."""
         self.yielded = False
-        """A job was delayed with `yield_time`."""
+        """Whether a job was delayed with `yield_time`, asking this consumer to leave due jobs to other consumers."""
         self.handed_back = 0
         """The total number of jobs passed to `hand_back`."""
         self._handed_back_waiting = 0

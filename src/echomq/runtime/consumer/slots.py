@@ -121,7 +121,7 @@ class Slots:
         """Return the jobs that have started and not ended."""
         return {active for active in self._active if active.outcome is None}.difference(self.unstarted)
 
-    # Claims
+    # Methods that reserve and free slots for claims
 
     def ask(self, jobs: int) -> int:
         """Record a claim for `jobs` jobs. Return how many slots for long jobs are set aside for it."""
@@ -143,7 +143,7 @@ class Slots:
         self._reserved = min(self._reserved, len(self.unstarted) + (0 if self.is_silent else self.asked))
         self.changed()
 
-    # Starting jobs
+    # Methods that decide which claimed jobs may start
 
     def take_startable(self) -> list[ActiveJob]:
         """Remove and return the unstarted jobs for which there is a slot."""

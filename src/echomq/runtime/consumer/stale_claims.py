@@ -13,7 +13,10 @@ from echomq.runtime.outcomes import Done, Later
 from echomq.runtime.periodic_loop import log
 
 _YOUNG_S: Final = 0.05
-"""A job claimed this recently is not handed out again yet. Skipping such jobs saves comparing the ids of short jobs."""
+"""Jobs claimed within this time are left out of the check for repeated claims.
+
+The server does not hand them out again so soon, and skipping them saves comparing the ids of short jobs.
+"""
 
 _PAUSE_PER_JOB_S: Final = 1e-5
 """The delay between rebuilds of the id index, per active job. It keeps the cost small at any concurrency."""
@@ -52,7 +55,7 @@ class ClaimCheck:
         has_repeats = self._older and not self._older.isdisjoint([active.job.id for active in claimed])
         if not has_repeats and claimed[0].lease_ends > now:
             return claimed, []
-        # If a job has two entries, use the entry that is still running.
+        # If this consumer has two runs of the same job, use the one that is still running.
         held = {active.job.id: active for active in sorted(self._active, key=lambda active: active.outcome is None)}
         new = [active for active in claimed if not self._continues_old_run(held.get(active.job.id), active)]
         for active in new:

@@ -1,4 +1,4 @@
-"""Warns when a schedule nears the end of the period for which its calendar's days off were read."""
+"""Warns when a schedule's stored calendar of days off, which covers a limited period, is about to run out."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _MAX_WARNINGS_PER_DAY: Final = 20
 
 
 class CalendarWarning:
-    """Warns when a schedule fires whose stored calendar will soon run out, at most once a day per schedule."""
+    """Checks each schedule that fires, and warns at most once a day if its stored calendar will soon run out."""
 
     def __init__(self, queue: str) -> None:
         self._queue = queue

@@ -122,7 +122,7 @@ class Chores:
 
     @property
     def is_busy(self) -> bool:
-        """Whether this worker has deliveries outstanding, or hasn't yet tried a planned chore that may produce jobs."""
+        """Whether deliveries are outstanding, or a planned chore that may produce jobs has not been tried yet."""
         return self._has_deliveries or self._is_checking
 
     @property

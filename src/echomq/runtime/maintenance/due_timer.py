@@ -46,7 +46,7 @@ class DueTimer:
         self._retried_ms: int | None = None
         self._has_worked = self._has_offered_timer = self._has_passed_wake_on = False
 
-    # The clock and the next due time
+    # Methods that track the server's clock and the next due time
 
     def learn(self, claims: Claims, sent_at: float, received_at: float) -> None:
         """Update the clock and the next due time from a claim's reply."""
@@ -94,7 +94,7 @@ class DueTimer:
             return None
         return (self.next_ms - self._ahead_ms) / 1_000
 
-    # Timer ownership. When one of these methods returns True, the caller should wake another consumer.
+    # Methods that pass the timer between consumers. If one returns True, the caller should wake another consumer.
 
     def take_duty(self) -> None:
         self.on_duty = True
@@ -175,4 +175,4 @@ def _head(reply: Reply) -> int | None:
         raise unexpected(reply, "a score") from None
     if math.isfinite(score):
         return int(score)
-    return 0 if score < 0 else None  # always due, or never
+    return 0 if score < 0 else None  # a score of -inf is always due, and +inf is never due

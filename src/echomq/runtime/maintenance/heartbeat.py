@@ -118,10 +118,10 @@ class Heartbeat:
         return True
 
     def _is_misleading(self) -> bool:
-        """Whether the last heartbeat hides that the worker is stuck, or is otherwise outdated.
+        """Whether the last heartbeat is outdated, for example because it does not show that the worker is stuck.
 
-        It is outdated if the load report has changed, or it reported too many timed-out threads or slots. Too few slots
-        need no correction, because readers take the highest number among a worker's queues.
+        It is also outdated if the load report has changed, or if it reported too many timed-out threads or slots. Too
+        few slots need no correction, because readers take the highest number among a worker's queues.
         """
         if self._reported_loads != self._load_report() or self._reported_concurrency > self._concurrency():
             return True

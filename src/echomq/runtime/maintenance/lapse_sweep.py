@@ -56,7 +56,10 @@ class LapseSweep:
         )
         self._default_call = self._build()
         self.reprieve_ends: float | None = None
-        """When the leases that a sweep extended expire again, on the loop's clock. None once a later sweep has run."""
+        """When the expired leases that a sweep has given more time will expire again, on the event loop's clock.
+
+        None once a later sweep has run.
+        """
 
     async def run(self, conn: AsyncConnector) -> None:
         """Sweep until no expired lease is left."""

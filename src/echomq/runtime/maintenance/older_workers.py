@@ -32,7 +32,8 @@ class OlderWorkers:
         if self._has_warned or count in (1, before) or (before and count > _MAX_WORKERS_TO_RECHECK):
             return
         for worker in await conn.run(workers.seen(self._queue)):
-            with suppress(ValueError, AttributeError, RecursionError):  # any client may have written it
+            # Any client may have written the heartbeat, so it may be malformed.
+            with suppress(ValueError, AttributeError, RecursionError):
                 if worker.silent_ms <= LIVE_MS and is_before_0_4(json.loads(worker.info).get("version")):
                     self._has_warned = True
                     log.warning("queue %s is also served by %r. %s", self._queue, worker.name, OLDER_WORKERS)

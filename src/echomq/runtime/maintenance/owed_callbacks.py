@@ -46,7 +46,8 @@ async def _callback_for(
     try:
         owed = OwedCallback.of(entry)
         callback = make_callback(owed)
-        if callback is not None and b'"on_dead":' not in owed.payload:  # the entry has only the job's name
+        # If the entry holds only the job's name, read the whole payload from the dead job.
+        if callback is not None and b'"on_dead":' not in owed.payload:
             return make_callback(replace(owed, payload=await conn.run(callbacks.dead_payload(queue, owed))))
         return callback
     except InvalidInputError as error:

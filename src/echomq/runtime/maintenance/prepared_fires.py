@@ -1,7 +1,7 @@
-"""Builds the calls that fire many schedules a few seconds ahead, so that only the server has work at the due time.
+"""Prepares the calls that fire schedules a few seconds early, so that only the server has work at the due time.
 
-This is only an optimisation. A prepared call does nothing if it is early or its schedule has changed, and any schedule
-that is skipped or dropped here is fired the usual way.
+This is only an optimisation for queues with many schedules. A prepared call does nothing if it is sent early or its
+schedule has changed, and any schedule that is skipped or dropped here is fired the usual way.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _MIN_SCHEDULES: Final = 50
 _MAX_PREPARED: Final = 5_000
 _MAX_TEMPLATE_BYTES: Final = 2_000
 _VALID_MS: Final = 1_000
-"""How late a prepared call may be sent. It assumes that the run is on time, and a later run may need `catch_up`."""
+"""How long after its due time a prepared call may be sent. A later run may need `catch_up`, which the call ignores."""
 
 
 class _Fire(NamedTuple):

@@ -74,15 +74,16 @@ class ScheduleRunner:
     async def fire(self, conn: AsyncConnector, now_ms: int) -> int:
         """Fire the schedules due at `now_ms`, and return how many advanced, here or in another process.
 
-        A schedule that cannot fire is logged once. It does not block the other schedules, because one more schedule is
-        read for each such schedule, up to 1,000.
+        A schedule that cannot fire is logged once. It does not block the other schedules, because each read is enlarged
+        by the number of such schedules, up to 1,000.
         """
         moved = await self._fire_prepared(conn, now_ms)
         for _ in range(_MAX_READS):
             store, refused = self._store(), min(len(self._refused), _MAX_REFUSED)
             dues = await conn.run(store.due(now_ms, PER_READ + refused))
             if store.is_outdated():
-                return moved + 1  # so that the caller tries again
+                # A test has advanced the clock meanwhile, so return a nonzero count to make the caller try again.
+                return moved + 1
             advanced = await self._fire_each(conn, store, [*dues.repeat, *dues.cron], store.time(now_ms))
             moved += advanced
             if advanced + min(len(self._refused), _MAX_REFUSED) - refused < PER_READ:

@@ -25,8 +25,8 @@ from echomq.wire.connectors.async_connection import ignore_outcome
 FEW: Final = 3
 """With up to this many workers, every worker runs its own beats, since announcements would save almost nothing."""
 
-# Delays, as fractions of a beat. The worker that announced beats first again, and the other workers are staggered, so
-# that few take over at once.
+# The delays until the next beat, as fractions of a beat. The worker that made the last announcement has the shortest
+# delay. The other workers are staggered, so that few of them take over at once.
 _ANNOUNCER_DELAY: Final = 0.75
 _MIN_TAKEOVER_DELAY: Final = 0.85
 _TIMER_TOLERANCE: Final = 0.02

@@ -171,12 +171,13 @@ class Metronome(Loop):
         if (hint := self._hint_ms) is None:
             return
         if next_ms is not None and next_ms <= hint:
-            self._hint_ms = None  # the timer now covers the hinted time
+            # The timer fires no later than the time that a claim reported, so that time can be forgotten.
+            self._hint_ms = None
         elif hint <= now_ms:
             self._hint_ms = None
             self._wake()
 
-    # The pool
+    # Methods that track the pool's consumers and wake them
 
     def join(self, member: PoolMember) -> None:
         """Add a consumer."""
@@ -196,7 +197,7 @@ class Metronome(Loop):
         return sum(member.sleeper.concurrency for member in self._members)
 
     def _longest_lease_ms(self) -> int:
-        """Return the members' longest lease: how long the pool counts as live without a heartbeat."""
+        """Return the longest lease of the pool's consumers: how long the pool counts as live without a heartbeat."""
         return max((member.sleeper.lease_ms for member in self._members), default=LEASE_MS)
 
     def leave(self, member: PoolMember) -> None:
@@ -246,7 +247,8 @@ class Metronome(Loop):
         else:
             self._wake()
             if self._woken is None:
-                self._pass_wake_on()  # no member is idle; the wake also stays pending for this pool
+                # No consumer of this pool is idle, so pass the wake on, and keep it pending here as well.
+                self._pass_wake_on()
         self._nudge.set()  # the next due time may have changed
         self._listen()
 

@@ -33,7 +33,7 @@ from echomq.wire import AsyncConnector
 from echomq.wire.outage import is_outage
 
 MAX_FEW: Final = 8
-"""With up to this many queues, starting jobs promptly is worth extra calls or, if needed, a connection per queue."""
+"""The most queues for which a bundle makes extra calls, or opens a connection per queue, to start jobs promptly."""
 
 BUNDLE_SIZE: Final = 128
 """The maximum number of queues per bundle, unless that would need more than `MAX_BUNDLES` bundles.
@@ -250,7 +250,7 @@ class QueueBundle:
         if self._upkeep.is_done(now):
             await asyncio.sleep(self._upkeep.until - now)
         else:
-            # This is less than a beat away, even after taking over between two ticks.
+            # The next tick is less than a beat away, even if this worker took over the upkeep between two ticks.
             await next_tick(BEAT_MS / 1_000, least=0.05)
             if self._is_contended():
                 await asyncio.sleep(BEAT_MS / 4_000)  # let jobs that are due at the same time start first
@@ -267,5 +267,6 @@ class QueueBundle:
         for index, need in needs:
             if (sleeper := self.sleepers.get(queues[index])) is not None:
                 sleeper.on_need(need)
-                # If a wake's notification was lost, no other is sent until the wake list is empty.
+                # Check the wake list too: if a notification was lost, the next one is sent only after the list is
+                # emptied.
                 self.wait.check(keys(queues[index]).wake)

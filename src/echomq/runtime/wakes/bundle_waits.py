@@ -61,14 +61,14 @@ class BundleWait(ABC):
 
     @abstractmethod
     def listen_once(self, key: str) -> None:
-        """Report the next wake in this list."""
+        """Start waiting on the wake list `key`, and call `on_wake` once, for its next wake."""
 
     def forget(self, key: str) -> None:
-        """Stop waiting for a wake in this list. A BLPOP in flight cannot be cancelled, so it may still report one."""
+        """Stop waiting on the wake list `key`. A BLPOP in flight cannot be cancelled, so it may still report a wake."""
         self._wanted.discard(key)
 
     def check(self, key: str) -> None:  # noqa: B027  (a BLPOP misses nothing)
-        """Check this list for a wake whose notification may have been lost."""
+        """Check the wake list `key` for a wake whose notification may have been lost."""
 
 
 class JointWait(BundleWait):
@@ -157,7 +157,8 @@ class JointWait(BundleWait):
         was_wanted = key in self._wanted
         self.forget(key)
         if self._on_wake(self._queues[key]) and (was_wanted or self._are_few):
-            self._next_block[key] = None  # at the end, because BLPOP serves the first list that has a wake
+            # Put this list last, so that it can't starve the others: BLPOP serves the first list that has a wake.
+            self._next_block[key] = None
 
 
 class SeparateWaits(BundleWait):

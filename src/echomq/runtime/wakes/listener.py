@@ -160,7 +160,7 @@ class WakeListener:
             failures = 0
 
     def _on_reply(self, wake: Reply) -> None:
-        """Report a wake while its reply is parsed, so that the claim is sent before any task runs."""
+        """Call `on_wake` while the BLPOP's reply is parsed, so that the claim is sent before any task runs."""
         if wake is not None:
             self._wanted.clear()
             self._on_wake()

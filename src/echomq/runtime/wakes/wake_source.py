@@ -31,9 +31,9 @@ class Sleeper:
     """Called for a wake, or when a wake may have been lost. Returns whether a claim follows."""
     on_event: Callable[[bytes], None]
     on_need: Callable[[QueueNeed], None]
-    """Called with the work that the queue needs, when a source that beats for the consumer finds some on the server."""
+    """Called with the work that the source has found for the queue, if the source runs the consumer's beats."""
     on_beat: Callable[[], None]
-    """Called at each beat of a source that beats for the consumer, to handle local work that the server can't see."""
+    """Called at each beat if the source runs the consumer's beats, to handle local work that the server can't see."""
     on_silence: Callable[[], None]
     """Called if the queue's primary has not answered the source's previous beat."""
     heartbeat: Heartbeat
@@ -56,7 +56,7 @@ class WakeSource(ABC):
     """How long a promotion may wait for a shared slot, to share its round trip with the claim."""
     keeper: LeaseKeeper | None = None
     threads: ThreadPool | None = None
-    """`keeper` and `threads` are shared with other consumers. If either is None, the consumer creates its own."""
+    """A thread pool that is shared with other consumers, like `keeper`. If either is None, the consumer creates one."""
 
     _conn: AsyncConnector
 
@@ -69,10 +69,10 @@ class WakeSource(ABC):
 
     @abstractmethod
     def listen_once(self) -> None:
-        """Report the next wake. If a wake is already waiting, it may be reported before this returns."""
+        """Call the consumer's `on_wake` once, for the next wake. A pending wake may be reported before this returns."""
 
     def forget(self) -> None:  # noqa: B027  (most have nothing to do)
-        """Undo `listen_once`, if possible."""
+        """Stop waiting for the wake that `listen_once` asked for, if possible."""
 
     def answered(self, found: bool, next_ms: int | None) -> None:  # noqa: B027
         """Record that a claim has returned.
