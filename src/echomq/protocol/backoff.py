@@ -74,7 +74,10 @@ class Jitter:
 
 
 Policy: TypeAlias = Fixed | Exponential | Jitter | Callable[[int], SupportsFloat | timedelta]
-"""A built-in policy, or any callable from the number of failures (1, 2, ...) to **milliseconds** or a timedelta."""
+"""A built-in policy, or a callable that takes the number of failures (1, 2, ...) and returns the delay.
+
+The delay is in **milliseconds**, or is a timedelta.
+"""
 
 
 def check_policy(policy: Policy) -> Policy:

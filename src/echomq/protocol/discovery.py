@@ -11,7 +11,8 @@ from echomq.protocol.replies import as_int, as_list
 from echomq.protocol.scanning import scan_page
 from echomq.protocol.validation import check_job
 
-# Most keys are job rows, so skip them. Every queue has other keys too, unless it holds only waiting flow parents.
+# Queue scans skip job rows, which are most of the keys. Every queue has other keys too, unless it holds only waiting
+# flow parents.
 _NON_ROW_KEYS = (ANY_QUEUE.base + "[^j]*", "")
 _PARENT_KEYS = (ANY_QUEUE.subkey("*", "dependencies"), "string")
 

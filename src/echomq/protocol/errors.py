@@ -47,7 +47,10 @@ class Refusal(Enum):
     NO_FLOW_COPY = r"EMQSTATE flow add \S+ has no copy$"
     FLOW_ID_TAKEN = r"EMQSTATE flow add (\S+) "
     FLOW_HELD = r"EMQSTATE flow held by (.+)"
-    """Another job has the key or the id of a flow's root. That job's function name follows, if it is different."""
+    """Another job has the deduplication key or the id of the flow's root.
+
+    The reply ends with that job's function name, if it is a different function.
+    """
     LEFT_TO_SCRIPT = r"EMQSTATE .* not native$"
     """The native command declines a call that only the script can handle."""
     OTHER_RULE = "EMQ"
@@ -59,7 +62,7 @@ class Refusal(Enum):
     SLOT_DOWN = "CLUSTERDOWN "
     CROSS_SLOT = ".*CROSSSLOT"
     HELD_BACK = "not sent, because the node refused a call for another slot"
-    """A synthetic reply that a node's pipeline passes to the router for a call that it did not send."""
+    """A reply made by the client: a node's pipeline passes it to the cluster router for a call that it did not send."""
     REPLICA = "READONLY"
     PRIMARY_DOWN = "MASTERDOWN"
     UNBLOCKED = "UNBLOCKED "
@@ -82,26 +85,26 @@ class Refusal(Enum):
     INVALID = "ERR .*script:|WRONGTYPE "
     """A script has raised an error, or a key has the wrong type."""
     OTHER_ERROR = "ERR "
-    """The call may be invalid, or a provider's proxy may have failed for a moment."""
+    """Any other `ERR` reply: the call may be invalid, or a hosting provider's proxy may have failed briefly."""
     OTHER = ""
 
 
 NOT_HERE: Final = frozenset({Refusal.REPLICA, Refusal.UNBLOCKED, Refusal.PRIMARY_DOWN, Refusal.MOVED})
-"""The server is no longer the primary: connect again."""
+"""The refusals which mean that the server is no longer the primary, so the client must reconnect."""
 NOT_NOW: Final = frozenset({Refusal.LOADING, Refusal.WRITES_WAIT, Refusal.CLUSTER_DOWN})
-"""The server is temporarily unavailable: retry on the same server."""
+"""The refusals which mean that the server is temporarily unavailable, so the client retries on the same server."""
 LOGGED_OUT: Final = frozenset({Refusal.NO_PASSWORD, Refusal.UNAUTHENTICATED})
-"""The connection's auth token has expired, so it can run no more commands: connect again."""
+"""The refusals which mean that the connection's auth token has expired, so the client must reconnect."""
 HALF_MOVED: Final = frozenset({Refusal.ASK, Refusal.TRY_AGAIN})
-"""The call's slot is migrating to another node of the cluster: retry on the same node."""
+"""The refusals which mean that the call's hash slot is migrating, so the client retries on the same node."""
 UNSERVED: Final = frozenset({Refusal.CLUSTER_DOWN, Refusal.SLOT_DOWN})
-"""No node of the cluster serves the call's slot for now."""
+"""The refusals which mean that no node of the cluster currently serves the call's hash slot."""
 NODE_REFUSALS: Final = NOT_HERE | NOT_NOW | HALF_MOVED | UNSERVED
 """All the refusals that the cluster router handles."""
 DENIED: Final = frozenset({Refusal.NATIVE_DENIED, Refusal.OTHER_DENIED})
-"""The user may not send the command, or not with this key or channel."""
+"""The refusals which mean that the server's ACL forbids the command, or its key or channel."""
 UNKNOWN: Final = frozenset({Refusal.NATIVE_UNKNOWN, Refusal.OTHER_UNKNOWN})
-"""The server has no such command."""
+"""The refusals which mean that the server has no such command."""
 FINAL: Final = UNKNOWN | {
     Refusal.NOT_DEAD,
     Refusal.NO_FLOW_COPY,
@@ -114,7 +117,7 @@ FINAL: Final = UNKNOWN | {
     Refusal.BAD_PROTOCOL,
     Refusal.INVALID,
 }
-"""The call itself is at fault, so sending it again cannot help."""
+"""The refusals which mean that the call itself is at fault, so that sending it again cannot help."""
 _TEMPORARY: Final = NOT_NOW | HALF_MOVED | UNSERVED | {Refusal.PRIMARY_DOWN}
 
 
@@ -333,7 +336,7 @@ def reason_of_child(reason: bytes, child: str) -> bytes | None:
 
 
 _CHILD_PREFIX: Final = r"(?:discarded: )?child (JOB\w{11}) failed: "
-"""The prefix that each level of a flow adds to a child's error. It has "discarded: " for a job that gathers."""
+"""The prefix that each level of a flow adds to a child's error. A job that gathers also adds "discarded: "."""
 _CHILD_PREFIXES: Final = re.compile(f"(?:{_CHILD_PREFIX})*")
 
 
@@ -347,7 +350,10 @@ def failed_children(reason: str | None) -> list[str]:
 
 
 def stems_from_cancellation(reason: str | None) -> bool:
-    """Like `is_cancellation`, but also true for a parent that died of a cancelled child, as in `count_death.lua`."""
+    """Like `is_cancellation`, but also true for a parent that died because a child was cancelled.
+
+    `count_death.lua` applies the same rule.
+    """
     return is_cancellation(_CHILD_PREFIXES.sub("", reason or "", count=1))
 
 
@@ -360,7 +366,7 @@ def cause_first(reason: str, child_name: str | None = None) -> str:
 
 
 def is_stall(reason: str, error_class: str | None) -> bool:
-    """Whether a failed run has lost its worker or its job process, which uses up no attempt."""
+    """Whether a run failed because its worker or job process was lost. Such a failure uses up no attempt."""
     return error_class is None and reason.startswith(("stalled", "its process "))
 
 

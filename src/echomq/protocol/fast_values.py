@@ -58,7 +58,8 @@ class Record(msgspec.Struct, frozen=True):
     """A struct that also works with `dataclasses.replace`, `fields`, `asdict` and `astuple`."""
 
     __dataclass_fields__: ClassVar[dict[str, Field[Any]]] = cast("dict[str, Field[Any]]", _DataclassFields())
-    # Code that finds `__dataclass_fields__` reads this too. `repr=False` makes `pprint` use the record's `__repr__`.
+    # Code that detects a dataclass by `__dataclass_fields__` also reads `__dataclass_params__`. `repr=False` makes
+    # `pprint` use the record's `__repr__`.
     __dataclass_params__: ClassVar[object] = SimpleNamespace(
         init=True,
         repr=False,

@@ -43,7 +43,10 @@ _ABANDON = script("flow_abandon")
 
 
 class NodeArgs(NamedTuple):
-    """A flow node as script arguments. `link` is its failure policy, plus the parent's queue if that is different."""
+    """A flow node as script arguments.
+
+    `link` is the node's failure policy, followed by the parent's queue if the parent is in another queue.
+    """
 
     id: str
     payload: bytes
@@ -51,7 +54,7 @@ class NodeArgs(NamedTuple):
     link: str
     children: int
     options: tuple[tuple[str, Arg], ...] = ()
-    """Names and values for new_job.lua."""
+    """The node's job options, as (name, value) pairs for new_job.lua."""
 
 
 _Parts = Sequence[Sequence[NodeArgs]]
@@ -79,21 +82,22 @@ def add_in_steps(queue: str, parts: _Parts) -> Plan[Mapping[str, Admission]]:
         except DisconnectedError as error:
             raise interrupted_error(root, error) from error
 
-    # The parts disappear if this sender stalls, or if another sender finishes adding the same flow.
+    # Retry the upload if its parts disappear, which happens if this sender stalls, or if another sender finishes adding
+    # the same flow.
     for _ in range(UPLOAD_TRIES):
         outcomes = yield from _check(stored, parts)
         try:
             for number in range(1, len(parts)):
                 if (yield upload(number)):
                     break
-            accepted = yield upload(len(parts))  # sent even if already accepted, to wait for the replicas
+            accepted = yield upload(len(parts))  # send the last part even if the flow is accepted, to wait for replicas
         except ReplicationError:
-            yield from build(outcomes)  # a ReplicationError promises that the job is on the primary
+            yield from build(outcomes)  # build the flow, since a ReplicationError promises that it is on the primary
             raise
         except REFUSALS:
             if (yield abandon_upload(stored, digest)):
                 raise
-            accepted = True  # an earlier try was accepted
+            accepted = True  # the server accepted the flow in an earlier try
         if accepted:
             yield from build(outcomes)
             return outcomes
@@ -135,7 +139,7 @@ def conflict_error(job_id: str, why: str) -> ServerError:
 
 
 def interrupted_error(root: str, error: DisconnectedError) -> DisconnectedError:
-    """The error for a flow that the server may have, even if the call that failed was not sent."""
+    """Build the error for an interrupted add. The server may have the flow, even if the failed call was never sent."""
     if isinstance(error, ReplicationError):
         return ReplicationError(str(error), root)
     return DisconnectedError(f"flow {root} was interrupted, and may still run: {without_not_sent(error)}", sent=True)
@@ -168,7 +172,7 @@ def _check(stored: str, parts: _Parts) -> Plan[dict[str, Admission]]:
 
 
 def _build(adding: str, digest: str, subject: str, outcomes: Mapping[str, Admission]) -> Plan[None]:
-    """Run build steps until the flow is built. The last call's result is `outcomes`, so that observers see them."""
+    """Run build steps until the flow is built. The last call returns `outcomes`, so that observers receive them."""
     step = Call("flow add", (adding,), (digest,), lambda more: None if more else outcomes, _BUILD, subject=subject)
     while (yield step) is None:
         pass

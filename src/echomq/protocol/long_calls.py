@@ -14,7 +14,7 @@ from echomq.protocol.call import Arg, Call
 T = TypeVar("T")
 
 MAX_ITEMS: Final = 3_980
-"""The most keys or arguments in a list. This leaves room for the other words of a command."""
+"""The most keys or arguments that one call lists. The margin below 3,999 is for the rest of the command."""
 
 _UNPACK: Final = """
 local packs, ARGV = ARGV, {}

@@ -1,6 +1,7 @@
-"""Finishes the schedule moves of older workers, which move a schedule instead of copying it (protocol §9).
+"""Finishes moving the schedules that older workers began to move to another queue or name (protocol §9).
 
-Those workers pause the record, copy it, delete it and resume the copy. They keep a backup in the copy's `replaces`.
+Older workers don't keep the original record: they pause it, copy it, delete it and resume the copy. They keep a backup
+in the copy's `replaces` field.
 """
 
 from __future__ import annotations
@@ -30,17 +31,19 @@ class _Backup(msgspec.Struct, frozen=True):
 
 
 def replaced_by(stored: StoredSchedule) -> dict[SchedulePlace, _Backup | None]:
-    """Return the backup of each schedule that this one replaced, or None for a schedule that ran alongside it."""
+    """Map each schedule that `stored` replaced to its backup, or to None if it ran alongside `stored`."""
     return dict(stored.json("replaces", list[tuple[SchedulePlace, _Backup | None]]) or ())
 
 
 def move_of(stored: StoredSchedule | None) -> _Move | None:
-    """Return the move that a schedule is paused for, if any."""
+    """Return the unfinished move for which an older worker paused this schedule, if any."""
     return stored.json("moving", _Move) if stored and stored.record.history.paused else None
 
 
 def convert(stored: StoredSchedule, wanted: Container[SchedulePlace]) -> Plan[bool]:
-    """Advance a schedule's move by one step, or restore its backup of a `wanted` schedule as a resting schedule.
+    """Do one step of converting a schedule that an older worker moved.
+
+    A step advances the unfinished move, or restores a `wanted` schedule from its backup, as a resting schedule.
 
     Return False if there was nothing to do.
     """
@@ -58,7 +61,7 @@ def convert(stored: StoredSchedule, wanted: Container[SchedulePlace]) -> Plan[bo
             fields = _by_name(saved.fields) | {"rota": stored.text("rota")} | linked([stored.place])
             fields |= Rest.of(saved.fields, saved.next_ms).fields(saved.fields.get(b"owner", b""))
             yield write(place, "", saved.kind, NEVER, fields)
-            # Remove the backup, because otherwise a later cancel would look like a move.
+            # Remove the backup of the restored schedule, or else cancelling that schedule later would look like a move.
             others = [pair for pair in replaced.items() if pair[0] != place]
             yield update(stored, {"replaces": msgspec.json.encode(others)} | linked([place], stored))
             return True

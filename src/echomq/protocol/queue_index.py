@@ -134,7 +134,10 @@ def entries(prefix: str = "", enough: float = math.inf) -> Plan[dict[str, str]]:
 
 
 def _scan(homes: Sequence[str], start: _Progress, pages: int | None) -> Plan[tuple[_Progress, dict[str, str]]]:
-    """Scan `pages` pages, or to the end if None. A queue for which only rows or results were seen has the key ""."""
+    """Scan `pages` pages of the keyspace (all if None), and return the new position and one key per queue found.
+
+    The key is "" for a queue of which only rows or results were seen.
+    """
     found: dict[bytes, bytes] = {}
     primary, cursor, done = start.primary, start.cursor, 0
     while done != pages:

@@ -15,10 +15,10 @@ SHORT_SCAN = 300
 """The smaller page size for scans in which most keys match, since matches cost the server more."""
 
 DELETE_STEP = 30
-"""Jobs to delete in one call. A flow's child costs the server up to 100 µs, and a step should stay below 5 ms."""
+"""How many jobs one call deletes. A flow's child takes the server up to 100 µs, and a call should stay below 5 ms."""
 
 Page: TypeAlias = tuple[bytes, tuple[bytes, ...]]
-"""The next cursor (`b"0"`: the end), and the keys found."""
+"""One page of a scan: the next cursor, which is `b"0"` at the end, and the keys found."""
 
 
 def repeat_until_empty(step: Call[int], budget: int) -> Plan[int]:

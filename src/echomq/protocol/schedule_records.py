@@ -160,9 +160,12 @@ class ScheduleHistory:
     skipped: int = 0
     paused: bool = False
     waits_for: str = ""
-    """The id of the occurrence that the schedule is waiting for. Until it ends, the score is only a time to recheck."""
+    """The id of the occurrence that the schedule is waiting for.
+
+    Until that job ends, the schedule's score is only the time at which to check again.
+    """
     ended_ms: int | None = None
-    """When the occurrence that the schedule last waited for ended."""
+    """The end time of the last occurrence that the schedule waited for."""
     offset_ms: int | None = field(default=None, compare=False)
     """The zone's UTC offset at the next slot, according to the host that computed that slot."""
     since_ms: int | None = field(default=None, compare=False)
@@ -174,9 +177,12 @@ class ScheduleHistory:
     resting: bool = False
     """Whether the schedule is inactive because another schedule has replaced it, or it is waiting to replace one."""
     earlier_ids: tuple[str, ...] = field(default=(), compare=False)
-    """Up to four occurrences before `last_id`, the newest first."""
+    """The ids of up to four occurrences before `last_id`, newest first."""
     first_interval: tuple[int, int] | None = field(default=None, compare=False)
-    """After the schedule's times have changed: (the end of the last old interval, the first new slot)."""
+    """The interval of the first run after the schedule's times were changed.
+
+    It starts where the last interval under the old times ended, and ends at the first new slot.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,7 +229,7 @@ class ScheduleRecords:
 
     @property
     def entry(self) -> ScheduleRecord | None:
-        """The record in effect; `cron` takes precedence."""
+        """The record that is in effect: the `cron` record if there is one, otherwise the `repeat` record."""
         return self.cron or self.repeat
 
 

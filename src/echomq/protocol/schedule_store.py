@@ -20,7 +20,7 @@ from echomq.protocol.verbs import cron, repeat
 from echomq.protocol.verbs.cron import CronDue, CronFired, Dues, Occurrence
 
 ScheduleClock: TypeAlias = Callable[[], int | None]
-"""Returns by how many ms a test has advanced the clock, or None while it is doing so."""
+"""A function that returns how many ms a test has advanced the clock, or None while an advance is in progress."""
 
 
 def server_clock() -> int:
@@ -93,7 +93,8 @@ class ScheduleStore:
         )
 
     def pause(self, name: str) -> Plan[cron.Paused]:
-        # On a test's clock, the script would mistake a `repeat` schedule's shifted score for its slot.
+        # If a test has advanced the clock, pause the schedule with `put`, because the pause script would mistake a
+        # `repeat` schedule's shifted score for its slot.
         while self._ahead_ms:
             records: ScheduleRecords = yield self.look(name)
             entry = records.entry

@@ -125,7 +125,7 @@ def read(place: SchedulePlace) -> Call[StoredSchedule | None]:
 
 
 def is_marked(place: SchedulePlace) -> Call[bool]:
-    """Whether the schedule is in the `declared` set. A cancel leaves it there; a flush or pruning removes it."""
+    """Whether the schedule is in the `declared` set, where it stays after a cancel but not a flush or pruning."""
     return Call("look", (keys(place.queue).declared,), (place.name,), bool, command="SISMEMBER")
 
 
@@ -156,7 +156,7 @@ def write(place: SchedulePlace, stamp: str, kind: ScheduleKind, score: Arg, fiel
 
 
 def update(stored: StoredSchedule, fields: Fields, score: Arg | None = None) -> Call[bool]:
-    """Write some fields, and by default keep the score."""
+    """Write some fields of a schedule's record. By default the schedule's score is unchanged."""
     kept = stored.record.score or cron.NEVER
     return write(stored.place, stored.record.stamp, stored.record.kind, kept if score is None else score, fields)
 

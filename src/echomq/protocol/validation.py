@@ -140,7 +140,7 @@ def flag(what: str, value: object) -> bool:
 
 
 def is_switched_on(variable: str, what: str) -> bool:
-    """Read an environment variable that can turn `what` off."""
+    """Return whether the feature `what` is on, which it is unless the environment variable `variable` turns it off."""
     text = os.environ.get(variable, "").strip().lower()
     on = text in ("", "1", "true", "yes", "on")
     if not on and text not in ("0", "false", "no", "off"):

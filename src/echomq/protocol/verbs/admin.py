@@ -79,7 +79,7 @@ KEEP_LINES: Final = 1_000
 """How many lines of a job's log are kept by default."""
 
 BURIED: Final = b"buried"
-"""The server's reply when this call made the job dead. A job that was already dead gives `dead`."""
+"""The cancel script's reply when it has made the job dead. For a job that was already dead, the reply is `dead`."""
 
 
 class Cancellation(StrEnum):
@@ -158,7 +158,10 @@ def _decode_retention(reply: Reply) -> tuple[int, str, int]:
 
 
 def retain(queue: str, *, after: str = "", budget: int = DELETE_STEP) -> Call[tuple[int, str]]:
-    """Delete one batch of dead jobs beyond the retention limits. Return the count and next `after` ("" if done)."""
+    """Delete one batch of dead jobs that exceed the retention limits.
+
+    Return how many were deleted, and the value of `after` for the next call, or "" if done.
+    """
     return _retain(queue, after, budget, lambda reply: _decode_retention(reply)[:2])
 
 
@@ -228,7 +231,7 @@ def obliterate(queue: str, *, force: bool = False, budget: int = DELETE_STEP, un
 
 def _notify_remote_parents(queue: str) -> Plan[None]:
     """Finish adding the queue's flows and deliver its notices, so that no parent in another queue waits forever."""
-    with suppress(StateError, msgspec.DecodeError):  # such a flow cannot be finished, and its copy is dropped
+    with suppress(StateError, msgspec.DecodeError):  # ignore a flow that cannot be finished: its backup is dropped
         yield from finish_interrupted(queue)
     if refusal := (yield from deliver_outbox(queue)):
         refusal.add_note(f"queue {queue} is deleted in part: it keeps the notice for this parent until that is mended")

@@ -124,7 +124,7 @@ def options_of(
     priority: int = 0,
     lane_rule: str | None = None,
 ) -> dict[str, str]:
-    """Check the options of `admit`, and return them as the server takes them."""
+    """Validate the options of `admit`, and return them in the form that the scripts expect."""
     options: dict[str, str] = {}
     if at_ms is not None or delay_ms is not None:
         mode, value = moment(at_ms, delay_ms)
@@ -186,7 +186,7 @@ def packed_options(**options: Any) -> bytes:
 
 
 def with_key(packed: bytes, dedup: Dedup) -> bytes:
-    """Add a deduplication key without `replace` to `packed_options`. Nothing is validated."""
+    """Append a deduplication key to the result of `packed_options`, without validation. `replace` is not supported."""
     if dedup.window_ms is not None:
         packed = msgspec.json.encode(msgspec.json.decode(packed) | {"dedup_ms": str(dedup.window_ms)})
     return b"%b\n%b" % (packed, dedup.key.encode())
@@ -234,7 +234,7 @@ def sharer_in(reply: Reply) -> str | None:
 
 
 def name_id(error: WireError, what: str, job_id: str) -> None:
-    """Add the id that was sent to the error of an unanswered call."""
+    """Add a note with the job's id to the error of an unanswered enqueue, so that the user can look the job up."""
     error.add_note(f"{what} has the id {job_id}: its state there tells whether it was admitted")
 
 

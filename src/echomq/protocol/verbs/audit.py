@@ -55,7 +55,7 @@ class _Findings:
     waiting_parents: dict[bytes, int]
     """The number of outstanding children of each waiting parent."""
     parents_of_awaited: tuple[bytes, ...]
-    """For each child that a parent in this queue still waits for, that parent."""
+    """The ids of this queue's parents that still wait for a child in the batch, repeated once per such child."""
 
 
 def _findings(reply: Reply) -> _Findings:
@@ -68,7 +68,10 @@ def _findings(reply: Reply) -> _Findings:
 
 
 class _ChildBalance:
-    """Tracks awaited minus found children per parent. Stored as packed bytes, because there can be millions."""
+    """Tracks, per parent, the number of children awaited minus the number found.
+
+    The counts are packed into bytes, because there can be millions of parents.
+    """
 
     _ENTRY = struct.Struct("<11sh")
     _LARGEST = 2**15 - 1
@@ -128,7 +131,8 @@ def audit(queue: str, *, mend: bool = False) -> Plan[tuple[Breach, ...]]:
     it waits for more children than this server has (protocol §8), or missed the death of a child in this queue. The
     former can be reported briefly while a flow across queues is being added.
     """
-    k, mended = keys(queue), list[str]()  # kept across repeats, which would not find repaired violations again
+    # `mended` is shared by all repeats of the audit, because a repeat would not find the violations already repaired.
+    k, mended = keys(queue), list[str]()
     return repeat_if_moved(k.base, lambda: _audit(k, mended if mend else [], mend=mend))
 
 

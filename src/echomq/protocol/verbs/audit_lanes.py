@@ -57,7 +57,10 @@ def _ring_length(k: Keys) -> Call[int]:
 
 
 def _each_entry(k: Keys, note: Callable[[bytes, int], object]) -> Plan[None]:
-    """Call `note(group, position)` for each ring entry, paging from the end so that rotation hides no waiting entry."""
+    """Call `note(group, position)` for each ring entry.
+
+    Pages are read from the end, so that a concurrent rotation cannot hide an entry that is waiting for its turn.
+    """
     length: int = yield _ring_length(k)
     for start in reversed(range(0, length, _PAGE)):
         page = yield Call("audit ring", (k.ring,), (start, start + _PAGE - 1), as_blobs, command="LRANGE")
@@ -98,7 +101,7 @@ def _positions(k: Keys, part: int, parts: int) -> Plan[dict[bytes, list[int]]]:
 
 
 def surplus_on_ring(k: Keys, *, mend: bool) -> Plan[list[str]]:
-    """Find the lanes that are on the ring although closed, or more than once."""
+    """Find the lanes that are on the ring although they are closed, or that are on it more than once."""
     found: list[str] = []
     parts: int = (yield _ring_length(k)) // IN_MEMORY + 1
     for part in range(parts):

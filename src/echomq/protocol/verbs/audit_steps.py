@@ -17,7 +17,7 @@ STEP: Final = 24
 """How many jobs or lanes one call checks: about a millisecond of the server's time."""
 
 IN_MEMORY: Final = 50_000
-"""How many lanes or parents the caller keeps track of at once."""
+"""The most lanes or parents that an audit holds in the client's memory at once."""
 
 _T = TypeVar("_T")
 

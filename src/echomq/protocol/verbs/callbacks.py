@@ -31,7 +31,7 @@ class Callback:
     options: Options = field(default_factory=dict[str, str], hash=False)
 
     def words(self) -> tuple[Arg, Arg, Arg]:
-        """Return its three validated script arguments."""
+        """Return the callback's id, payload and options as validated script arguments."""
         return (
             check_job(self.id),
             payload_of(self.payload),
@@ -40,7 +40,7 @@ class Callback:
 
 
 def callback_args(*callbacks: Callback | None) -> tuple[Arg, ...]:
-    """Return three arguments per callback, empty for None, or no arguments if all are None."""
+    """Return three script arguments per callback, which are empty for None. If all callbacks are None, return none."""
     out: list[Arg] = []
     if any(callbacks):
         for callback in callbacks:

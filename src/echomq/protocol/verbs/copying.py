@@ -16,7 +16,7 @@ _COMPARE = script("copy_compare")
 
 
 class Chunk(NamedTuple):
-    """A chunk of data for `write` or `compare`, with the number of keys it completes and the next key's cursor."""
+    """A chunk of data for `write` or `compare`, with the number of keys read to their end and the next key's cursor."""
 
     finished: int
     cursor: bytes

@@ -62,7 +62,7 @@ __all__ = [
 ]
 
 NEVER: Final = "inf"
-"""The score of a paused or ended schedule. Claims do not treat it as a time."""
+"""The score of a paused or ended schedule. A claim ignores this score when it reports the next due time."""
 
 _DUE = script("cron_due")
 _FIRE = script("cron_fire")
@@ -332,7 +332,7 @@ def fire_many(
 ) -> Call[tuple[int, tuple[str, ...]]]:
     """Combine `fire` calls into one, giving their occurrences new ids. Return the FIRED count and the enqueued ids.
 
-    Their entries must be from `coming`. Nothing fires in a paused queue.
+    The calls must be built from records that `coming` returned. Nothing fires in a paused queue.
     """
 
     def decode(reply: Reply) -> tuple[int, tuple[str, ...]]:
@@ -368,7 +368,7 @@ SCAN_START: Final = (1, "0")
 def scan(queue: str, cursor: tuple[int, str], *, slack_ms: int) -> Call[ScheduleScan]:
     """Scan a page of schedules for those whose next run may be outdated.
 
-    A recorded time counts as suspicious if it is more than `slack_ms` in the future.
+    A schedule is `doubtful` if a time in its record is more than `slack_ms` in the future.
     """
     return Call("scan schedules", (keys(queue).cron,), (*cursor, slack_ms), _scanned, _SCAN, subject=queue)
 
@@ -386,7 +386,7 @@ def _scanned(reply: Reply) -> ScheduleScan:
     return step
 
 
-# Former names, kept for the programs that use them.
+# Aliases that keep the former names working.
 Definition = ScheduleDefinition
 History = ScheduleHistory
 Entry = ScheduleRecord

@@ -32,7 +32,7 @@ class Delivery:
         self._queue = check_queue(queue)
         self._batch = batch
         self.stuck = 0
-        """The number of entries that the parent's server refuses. They stay, without blocking newer ones."""
+        """The number of outbox entries that a parent's server refuses. They stay in the outbox, but block no others."""
         self.delivered = 0
         self.rejected = 0
         """The number of malformed entries set aside."""
@@ -59,10 +59,11 @@ class Delivery:
             self.stuck = len(entries) - sum(gone)
             if len(entries) < limit or not fresh:
                 break
-        # A shared child adds more notices than the reply lists.
+        # If a parent that died has several parents, its death added more notices than the one in the reply, so also
+        # deliver the rest of that queue's outbox.
         while self._queues_with_new_notices and not self._failure:
             queue = self._queues_with_new_notices.pop()
-            with suppress(EchoMQError):  # that queue's own workers will deliver them
+            with suppress(EchoMQError):  # on failure, that queue's own workers deliver the notices
                 entries = yield flows.outbox(queue, limit=flows.MOST_SHARING)
                 yield from join(self._deliver(Relayed(queue, entry), 1) for entry in entries if entry not in stuck)
         return self._refusal
@@ -94,7 +95,8 @@ class Delivery:
         except EchoMQError as error:
             self._failure = error
             return False
-        # That notice is in another queue's outbox, whose own workers deliver it if this fails.
+        # If the parent died, deliver its own notice too. That notice is in the outbox of the parent's queue, whose
+        # workers deliver it if this attempt fails.
         if isinstance(answer, Relayed) and level < flows.MAX_LEVELS and (yield from self._deliver(answer, level + 1)):
             self._queues_with_new_notices.add(answer.queue)
         return True

@@ -83,10 +83,10 @@ MAX_LEVELS = 100
 """How many levels deep a flow may be."""
 
 MOST_SHARING = 1_000
-"""The maximum number of parents that may share a child. When it ends, one script adds a notice for each of them."""
+"""The maximum number of parents that may share a child. When the child ends, one script adds a notice per parent."""
 
 _NODES_PER_CALL = 100
-"""The most nodes in one call."""
+"""The maximum number of flow nodes that one call sends."""
 _BYTES_PER_CALL = 256 * 1024
 """The most bytes of payloads or results in one call, unless a single one is larger."""
 
@@ -122,7 +122,10 @@ class Node:
     """Whether this childless node also waits for the single child of the nearest earlier sibling that has a child."""
     priority: int = 0
     options: Options = field(default_factory=dict[str, str], hash=False)
-    """The options of `flow_add.lua`. A parent's times count from when its children end. Only a root may have a key."""
+    """The job's options, named as in `flow_add.lua`.
+
+    A parent's delay and expiry count from when its children end. Only a root may have a deduplication key.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +135,7 @@ class _SharedChild(Node):
 
 
 _NodeAndParent = tuple[Node, Node | None]
-"""A node and its parent."""
+"""A node and its parent, which is None for a top-level node."""
 
 
 def _checked(node: Node) -> Node:
@@ -202,7 +205,7 @@ def _levels(tops: Sequence[Node], seen: set[str]) -> list[list[_NodeAndParent]]:
     while level:
         if len(levels) == MAX_LEVELS:
             raise InvalidInputError(f"flow {root.id} is deeper than {MAX_LEVELS} levels, at {level[0][0].id}")
-        # A child comes after all its parents, however deep they are.
+        # Move a shared child down to a later level until all its parents are placed, however deep they are.
         late = {
             node.id for node, _ in level if "also" in node.options and not seen.issuperset(_additional_parent_ids(node))
         }
@@ -348,7 +351,7 @@ def _refuse_id_conflicts(levels: Iterable[Sequence[_NodeAndParent]]) -> Plan[Non
 def _add_batch(
     how: Script, queue: str, nodes: Sequence[_NodeAndParent], outcomes: Mapping[str, Admission]
 ) -> Plan[dict[str, Admission]]:
-    """Add one batch. If an id was taken meanwhile, raise a `StateError` that names the parent left waiting."""
+    """Add one batch of nodes. If an id was taken meanwhile, raise a `StateError` that names the parent left waiting."""
     try:
         verdicts = yield _add_call(how, queue, nodes)
     except StateError as error:
@@ -411,7 +414,8 @@ def _accept(levels: Sequence[Sequence[_NodeAndParent]], digest: str, parts: Sequ
                 _ADD, root.queue, levels[0], keys(root.queue).flow_backup(digest)
             )
         except StateError as error:
-            # The backup disappears if this sender stalls, or if another sender finishes adding the same flow.
+            # Retry if the backup disappears, which happens if this sender stalls, or if another sender finishes adding
+            # the same flow.
             if refusal_of(error) is not Refusal.NO_FLOW_COPY or not (tries := tries - 1):
                 raise
         else:
@@ -428,7 +432,7 @@ def _add_across_queues(levels: Sequence[Sequence[_NodeAndParent]]) -> Plan[Mappi
         may_be_own = isinstance(error, ServerFullError) or refusal_of(error) is Refusal.FLOW_HELD
         if (yield flow_backups.abandon(root.queue, digest)) or not may_be_own:
             raise
-        outcomes = {root.id: Admission.DUPLICATE}  # an earlier try was accepted
+        outcomes = {root.id: Admission.DUPLICATE}  # the server accepted the flow in an earlier try
     try:
         yield from _add_levels(levels[1:], outcomes)
     except StateError:
@@ -490,7 +494,8 @@ def _add_below(tops: Sequence[Node]) -> Plan[None]:
     """Add the missing children of existing parents. Never add the root, which may have been removed on purpose."""
     root, levels = tops[0], _levels(tops, set())
     yield from _refuse_id_conflicts(levels[:1])
-    if len(tops) == 1 or (yield from was_added(root)):  # otherwise the nodes that share its child would wait forever
+    # If the root was never added, skip the top-level nodes that share its child, because they would wait forever.
+    if len(tops) == 1 or (yield from was_added(root)):
         yield from _add_levels(levels[1:], {root.id: Admission.DUPLICATE})
 
 
@@ -547,7 +552,8 @@ def _add_flows(flows: Sequence[list[list[_NodeAndParent]]]) -> Plan[tuple[Mappin
     spread: list[list[list[_NodeAndParent]]] = []
     for levels in flows:
         queues = {node.queue for node, _ in chain(*levels)}
-        # The root's key decides whether the flow is added, so the root must be in the first call, which can be refused.
+        # A root's deduplication key, own id or `once` decides whether the flow is added at all, so such a root must be
+        # in the first call, which the server can still refuse.
         has_key = not levels[0][0][0].options.keys().isdisjoint(("dedup", "own_id", "once"))
         if len(queues) == 1 and not (has_key and (len(flows) > 1 or len(list(_parts(chain(*levels)))) > 1)):
             whole.setdefault(queues.pop(), []).extend(chain(*levels))
@@ -677,7 +683,10 @@ class Relayed:
 
 @dataclass(frozen=True, slots=True)
 class Doubted:
-    """Means that the parent has already recorded this child's death but is waiting again, so the notice may be old."""
+    """The result of `offer` for a notice that may be outdated.
+
+    The parent has already recorded this child's death, but is waiting again.
+    """
 
     child: str
 

@@ -16,7 +16,7 @@ from echomq.protocol.scripts import script
 from echomq.protocol.validation import integer
 
 MAX_SHIFT_MS: Final = 20 * 366 * 86_400_000
-"""Twenty years, which keeps the score of any waiting job well above zero."""
+"""The most that due times can be moved at once: twenty years, which keeps every job's score well above zero."""
 
 _MAKE_DUE_FOR_TESTS = script("make_due_for_tests")
 

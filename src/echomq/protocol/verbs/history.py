@@ -19,7 +19,10 @@ _decode: Final = msgspec.msgpack.Decoder(list[int]).decode
 
 
 class Totals(NamedTuple):
-    """One period's sums, then two maxima. `runs` and `waits` count the samples in `run_us` and `wait_ms`."""
+    """The statistics of one period: seven sums, then two maxima.
+
+    `runs` and `waits` are the numbers of samples that `run_us` and `wait_ms` add up.
+    """
 
     completed: int = 0
     failed: int = 0

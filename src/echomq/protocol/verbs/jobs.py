@@ -101,7 +101,7 @@ _EXTEND = script("extend")
 _EXTEND_MANY = script("extend_many")
 
 Exchanged = tuple[tuple[Completion | ServerError, ...], Claims | ServerError]
-"""One answer per completion, in order, and the claim's result or error."""
+"""The result of `complete_and_claim`: the outcome of each completion, in order, and the claim's result or error."""
 
 
 def _scheduled(reply: Reply) -> Admission:
@@ -163,7 +163,7 @@ def enqueue_in(queue: str, job_id: str, payload: bytes | str, *, delay_ms: int) 
     return _schedule(queue, job_id, payload, "in", span("delay_ms", delay_ms))
 
 
-def _moved(reply: Reply) -> Rescheduling:
+def _rescheduling(reply: Reply) -> Rescheduling:
     return Rescheduling.MOVED if as_int(reply) == 1 else Rescheduling.GONE
 
 
@@ -174,7 +174,7 @@ def reschedule(queue: str, job_id: str, *, at_ms: int | None = None, delay_ms: i
         "reschedule",
         (k.job(check_job(job_id)), k.schedule),
         (job_id, *moment(at_ms, delay_ms)),
-        _moved,
+        _rescheduling,
         _RESCHEDULE,
         subject=job_id,
     )
@@ -210,7 +210,7 @@ class Finished(NamedTuple):
     result_ttl_ms: int = 0
 
     def words(self) -> tuple[Arg, ...]:
-        """Return its four validated script arguments."""
+        """Return the job's id, token, result and result TTL as validated script arguments."""
         ttl = milliseconds("result_ttl_ms", self.result_ttl_ms)
         return check_job(self.id), token_of(self.token), payload_of(self.result), ttl
 
@@ -291,7 +291,7 @@ def _retried(reply: Reply) -> RetryReply:
     return RetryReply(as_text(reply))
 
 
-def _put_back(reply: Reply) -> RetryReply | None:
+def _decode_hand_back(reply: Reply) -> RetryReply | None:
     if reply == b"dead":
         return RetryReply.DEAD
     as_done(reply)
@@ -353,7 +353,7 @@ def delay(
         "delay",
         (k.job(check_job(job_id)), k.active, k.schedule),
         (job_id, text, *moment(at_ms, delay_ms)),
-        _put_back,
+        _decode_hand_back,
         _DELAY,
         subject=job_id,
         token=text,
@@ -373,7 +373,7 @@ def put_off(
     """Like `delay`, with `in_order` as in `retry`. `hours` is stored in the row to show why the job is waiting."""
     call = delay(queue, job_id, token, at_ms=at_ms, delay_ms=delay_ms)
     args = (*call.args, int(in_order), payload_of(hours))
-    return Call("put off", call.keys, args, _put_back, _PUT_OFF, subject=job_id, token=call.token)
+    return Call("put off", call.keys, args, _decode_hand_back, _PUT_OFF, subject=job_id, token=call.token)
 
 
 def release(queue: str, job_id: str, token: Token) -> Call[RetryReply | None]:
@@ -387,7 +387,7 @@ def release(queue: str, job_id: str, token: Token) -> Call[RetryReply | None]:
         "release",
         (k.job(check_job(job_id)), k.active, k.pending),
         (job_id, text, k.base),
-        _put_back,
+        _decode_hand_back,
         _RELEASE,
         subject=job_id,
         token=text,

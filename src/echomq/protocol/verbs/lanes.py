@@ -155,7 +155,7 @@ def reassign(queue: str, job_id: str, group: str) -> Call[int]:
 
 
 def drain(queue: str, group: str, *, budget: int = DELETE_STEP) -> Plan[int]:
-    """Delete a lane's pending jobs, `budget` per call, and return how many. A flow's child counts as dead."""
+    """Delete a lane's pending jobs, `budget` per call, and return how many. A flow counts a deleted child as dead."""
     k = keys(queue)
     most = integer("budget", budget, least=1, most=100_000)
     names = (k.pending, k.lane(group_of(group)), k.ring)

@@ -95,7 +95,7 @@ def check(queue: str, job_id: str, token: int) -> Call[Standing]:
     return Call("memo check", (keys(queue).job(check_job(job_id)),), (job_id, token), _standing, _CHECK, subject=job_id)
 
 
-def _written(reply: Reply) -> tuple[Standing, bool]:
+def _decode_put_reply(reply: Reply) -> tuple[Standing, bool]:
     standing, was_there = as_list(reply)
     return _standing(standing), was_there == 1
 
@@ -116,11 +116,11 @@ def put(
     Raises `StateError` if the memo is full.
     """
     args = (job_id, token, entry, value, max_bytes, children, "" if took_ms is None else took_ms)
-    return Call("memo put", (keys(queue).job(check_job(job_id)),), args, _written, _PUT, subject=job_id)
+    return Call("memo put", (keys(queue).job(check_job(job_id)),), args, _decode_put_reply, _PUT, subject=job_id)
 
 
 def get(queue: str, job_id: str, entry: str) -> Call[bytes | None]:
-    """Read an entry's value."""
+    """Read the value of one memo entry."""
 
     def decode(reply: Reply) -> bytes | None:
         return None if reply is None else _value(reply)
@@ -142,7 +142,7 @@ def last_run(queue: str, job_id: str) -> Call[int]:
 def suspend(
     queue: str, job_id: str, token: int, entry: str, *, at_ms: int | None = None, delay_ms: int | None = None
 ) -> Call[RetryReply | None]:
-    """Like `jobs.delay`, and note that the job waits for `entry`."""
+    """Like `jobs.delay`, but also record that the job is waiting for the memo entry `entry`."""
     delay = jobs.delay(queue, job_id, token, at_ms=at_ms, delay_ms=delay_ms)
     return replace(delay, verb="suspend", script=_SUSPEND, args=(*delay.args, entry))
 

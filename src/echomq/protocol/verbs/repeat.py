@@ -196,5 +196,5 @@ def fire(
 
 
 def count(queue: str) -> Call[int]:
-    """How many schedules there are."""
+    """Count the schedules in `repeat`."""
     return Call("count", (keys(queue).repeat,), (), as_int, command="ZCARD", subject=queue)

@@ -34,7 +34,7 @@ FORGET_MS = 300_000
 """A worker is dropped from the registry after this long without a heartbeat."""
 
 AHEAD_MS = 60_000
-"""An entry dated further in the future than this is not a worker; another client left it."""
+"""A registry entry dated more than this far in the future is ignored, as a leftover from another client."""
 
 _HEARTBEAT = script("worker_heartbeat")
 _WORKERS = script("workers")
@@ -43,7 +43,7 @@ _RENEW_LEASES = script("renew_leases")
 
 @dataclass(frozen=True, slots=True)
 class KeptLeases:
-    """The ids that were not extended (stale, not active or gone), and the reason of each cancel request."""
+    """A lease renewal's result: the ids not extended (stale, not active or gone), and each cancel request's reason."""
 
     lost: tuple[str, ...]
     cancelled: dict[str, str]
@@ -58,7 +58,7 @@ class LiveWorker:
     info: bytes
 
 
-def _kept(reply: Reply) -> KeptLeases:
+def _kept_leases(reply: Reply) -> KeptLeases:
     lost, pairs = as_list(reply)
     return KeptLeases(as_texts(lost), {as_text(job_id): text_of(reason) for job_id, reason in as_pairs(pairs)})
 
@@ -76,7 +76,7 @@ def keep_leases(
         args += (check_job(job_id), token_of(token))
     if len(args) == 3:
         raise InvalidInputError("keep needs at least one job")
-    return fitted(Call("keep", (k.active,), tuple(args), _kept, _RENEW_LEASES, subject=queue))
+    return fitted(Call("keep", (k.active,), tuple(args), _kept_leases, _RENEW_LEASES, subject=queue))
 
 
 def _heartbeat(queue: str, name: str, info: bytes, forget_ms: int) -> Call[int]:
@@ -114,7 +114,7 @@ def seen(queue: str) -> Call[tuple[LiveWorker, ...]]:
     return Call("workers", (k.workers, k.workers_info), (), _live_workers, _WORKERS, subject=queue)
 
 
-# Former names, kept for the programs that use them.
+# Aliases that keep the former names working.
 Kept = KeptLeases
 Seen = LiveWorker
 keep = keep_leases

@@ -23,7 +23,7 @@ _VIEW_FAILING = script("view_failing")
 
 @dataclass(frozen=True, slots=True)
 class FailingJobs:
-    """How many jobs are failing, and the one that has failed most often. With `at_least`, there may be more."""
+    """The number of failing jobs (a lower bound if `at_least`), and the job that has failed most often."""
 
     jobs: int = 0
     at_least: bool = False
@@ -52,6 +52,6 @@ def summary(queue: str, entries: int) -> Plan[FailingJobs]:
 
 
 def died_after(queue: str, at_ms: int) -> Call[int]:
-    """Count the dead jobs that died after a time in the last five minutes, other than by a cancellation."""
+    """Count the dead jobs that died after `at_ms`, except cancelled ones. `at_ms` must be in the last five minutes."""
     key = keys(queue).metrics_died
     return Call("survey deaths", (key,), (f"({at_ms}", "+inf"), as_int, command="ZCOUNT", subject=queue)

@@ -24,7 +24,7 @@ class Ended(NamedTuple):
 
 
 class Links(NamedTuple):
-    """A job's links to its parents and children. A completed job has its parents only with `keep_info`."""
+    """A job's links to its parents and children. A completed job's parents are known only with `keep_info`."""
 
     queue: str
     id: str
@@ -41,8 +41,8 @@ class Links(NamedTuple):
 def links(queue: str, ids: Sequence[str], child: str, most: int) -> Call[list[Links]]:
     """Read the links of the given jobs, skipping jobs that don't exist.
 
-    A job's finished children are listed for each outcome that has at most `most` of them. Beyond that only `child` is
-    listed, plus a sample if `ids` is a single job.
+    For each outcome, a job's finished children are all listed if there are at most `most` of them. If there are more,
+    only `child` is listed, plus a sample if `ids` is a single job.
     """
     args: tuple[Arg, ...] = (child, most, *ids)
     return Call("survey flow", (keys(queue).pending,), args, partial(_links, queue), _VIEW_FLOW_LINKS, subject=queue)

@@ -38,12 +38,12 @@ class LaneView:
     paused: bool
     servable: int
     oldest_due_ms: int | None = None
-    """When the job that has waited longest was due. `depths` does not read it."""
+    """The due time of the lane's longest-waiting job. Not set by `depths`."""
     opens_ms: int | None = None
     """When the lane's rate limit or timed pause allows the next claim; None if neither is blocking it."""
     opens_after_pause: bool = False
     rate: tuple[int, int] | None = None
-    """The rate limit as (claims, period in ms). `depths` does not read this, `limit_from` or `rate_from`."""
+    """The rate limit as (claims, period in ms). Like `limit_from` and `rate_from`, it is not set by `depths`."""
     limit_from: SetBy | None = None
     rate_from: SetBy | None = None
     waits_for: str | None = None
@@ -94,7 +94,7 @@ def _lanes(reply: Reply) -> tuple[LaneView, ...]:
 
 
 def lanes(name: str, ids: Sequence[str]) -> Plan[list[LaneView]]:
-    """Read lanes, in bounded steps."""
+    """Read the counts and settings of the given lanes, in bounded steps."""
     return _in_steps(name, _VIEW_LANES, [group_of(lane_id) for lane_id in ids])
 
 
@@ -143,7 +143,8 @@ def samples(name: str, size: int) -> Plan[tuple[LaneSample, ...]]:
         (k.gactive if active < limited else k.glimit, min(active, limited), "HRANDFIELD", "HSCAN", _is_at_limit),
     ):
         held = yield from sample(key, total, pick, (size,), fits)
-        # If the sample has no such lanes, they are rare. Search for them rather than report that no job is blocked.
+        # If the random sample has no paused lane, or no lane at its limit, such lanes are rare. Search for them rather
+        # than report that no job is blocked.
         found.append(held if held.lanes or total <= size else (yield from _search(name, key, scan, fits)))
     if resting := (yield Call("survey lanes", (k.resting,), (), as_int, command="ZCARD")):
         found += _by_kind((yield from sample(k.resting, resting, "ZRANDMEMBER", (size,), _is_resting)))

@@ -17,7 +17,7 @@ from echomq.protocol.validation import integer
 from echomq.protocol.verbs.jobs import LEASE_MS
 
 LIVE_MS = 15_000
-"""A worker counts as alive for this long after its last heartbeat: until it has missed three."""
+"""A worker counts as alive for this long after its last heartbeat, that is, until it has missed three heartbeats."""
 
 QUIET_MS = 10_000
 """For this long after a heartbeat, a worker counts as alive however short its lease is. Heartbeats are 5 s apart."""
@@ -82,7 +82,7 @@ class QueueView:
     completed_kept: int
     """How many completed jobs can be listed."""
     cancelled: int
-    """How many of `failed` were cancelled, or died of a cancelled child."""
+    """How many of the jobs counted in `failed` were cancelled, or died because a child was cancelled."""
     blocked_entries: int
     """The number of due entries in `metrics:blocked`. If it is 0, no schedule is blocked."""
     due: int

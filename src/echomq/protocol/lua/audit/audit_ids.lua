@@ -13,7 +13,7 @@ local NAMES = { pending = 'pending', active = 'active', schedule = 'scheduled', 
 local SUBKEY_TYPES = { dependencies = 'string', processed = 'hash', failed = 'hash', unsuccessful = 'hash' }
 local out, waiting_parents, awaiting_parents = {}, {}, {}
 
--- Run a command; nil if the key has the wrong type.
+-- Run a command and return its reply, or nil if the key has the wrong type.
 local function read(...)
   local value = redis.pcall(...)
   if type(value) ~= 'table' or not value.err then return value end
@@ -131,7 +131,7 @@ while i <= #ARGV do
     breach(id, 'carries ' .. (row[2] and 'group ' .. row[2] or 'no group') .. ' but lies in ' .. where)
   end
   if row and row[3] and (row[4] or THIS_QUEUE) == THIS_QUEUE and awaited(id, row[3]) then awaiting_parents[#awaiting_parents + 1] = row[3] end
-  -- With a `parent_queue`, the notice goes through the outbox and may still be there.
+  -- A parent in another queue is not checked, because the notice of the child's death may still be in the outbox.
   if where == 'dead' and row and row[3] and not row[4] and row[5] ~= 'id' and missed_death(id, row[3]) then
     breach(row[3], 'held, and was never told that its child ' .. id .. ' is dead')
   end

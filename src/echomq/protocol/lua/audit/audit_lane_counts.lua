@@ -1,7 +1,7 @@
 #!lua flags=allow-oom
--- audit lane counts: compare some lanes' `gactive` with their active jobs, and repair it on request (protocol §12.1).
--- If the queue has few active jobs, the script counts them. Otherwise it trusts the caller's count for each lane whose
--- state has not changed.
+-- audit lane counts: compare the `gactive` count of some lanes with their active jobs, and repair it on request
+-- (protocol §12.1). If the queue has few active jobs, the script counts them. Otherwise it trusts the caller's count
+-- for each lane whose state has not changed.
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> mend or ''   ARGV[2] -> the most active jobs that the script counts itself   then per lane: group, its
 --   state or '', the caller's count

@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
--- flow backup take: take over the most overdue flow, with the same time limit that its sender had (protocol §8). If the
--- flow was never accepted, its backup is deleted.
+-- flow backup take: take over adding the cross-queue flow whose sender is most overdue (protocol §8). The caller gets
+-- the same time limit that the sender had. If the flow was never accepted, its backup is deleted.
 -- KEYS[1] -> flow:backup
 -- returns {digest, number of parts}, with 0 parts if the backup was deleted; or {} if no flow is overdue
 -- @include now

@@ -37,7 +37,8 @@ if part then
 end
 local leaves = redis.call('ZCARD', held)
 if leaves > MOVE and redis.call('ZCARD', pending) <= MOVE then
-  -- Move the smaller set into the larger and rename it, which releases any number of leaves in one step.
+  -- Merge the few pending jobs into `flow:held` and rename it to `pending`, which releases any number of leaves in one
+  -- step.
   move_some(pending, held)
   redis.call('RENAME', held, pending)
 else

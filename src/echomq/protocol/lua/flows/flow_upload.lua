@@ -10,7 +10,7 @@
 redis.call('LLEN', base .. 'flow:adding')
 if redis.call('HEXISTS', KEYS[1], 'next') == 1 then return 1 end
 local nodes, options = flow_arguments(5)
--- The options are packed as a second value, because older workers read only the first.
+-- Pack the options as a second MessagePack value after the nodes, because older workers read only the first value.
 redis.call('HSET', KEYS[1], ARGV[2], cmsgpack.pack(nodes) .. (next(options) and cmsgpack.pack(options) or ''))
 if redis.call('HLEN', KEYS[1]) < tonumber(ARGV[3]) then
   redis.call('PEXPIRE', KEYS[1], ARGV[4])

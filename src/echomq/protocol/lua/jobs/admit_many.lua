@@ -44,7 +44,7 @@ local function new_kind(text)
   return { options = options, fields = row_options(options), lane = lane, due = due and string.format('%.0f', due) }
 end
 
--- Give the key to the job and return true, unless the key is in use.
+-- Give the deduplication key to the job and return true, unless the key is in use.
 local function take_free_key(id, key, window)
   local name = base .. 'de:' .. key
   if redis.call('EXISTS', name, base .. 'last:' .. key) > 0 then return false end
@@ -102,7 +102,7 @@ if #timed > 0 then
 end
 wake(wakes)
 if #contested > 0 then
-  -- Included inside this block so that other calls avoid the cost of defining these functions.
+  -- Included inside this block so that a call with no key in use avoids the cost of defining these functions.
   -- @include admit_job
   local function admit_contested(job)
     if id_is_taken(job.id) then return 0 end

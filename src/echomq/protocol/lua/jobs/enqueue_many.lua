@@ -1,6 +1,6 @@
 #!lua
--- enqueue many: adds flat jobs in one call, each as `enqueue` would (protocol §5, §12.3). Native version:
--- EMQ.ENQUEUEMANY.
+-- enqueue many: add several flat jobs in one call, each as `enqueue` would (protocol §5, §12.3).
+-- Native version: EMQ.ENQUEUEMANY.
 -- For jobs with options, see admit_many.lua.
 -- KEYS[1] -> pending
 -- ARGV -> id, payload, id, payload ...
@@ -21,7 +21,7 @@ for i = 1, #ARGV, 2 do
 end
 local answers, admitted = {}, 0
 check_types('pending')
--- Up to 1,000 jobs at a time: usually one EXISTS shows that none of the ids is taken.
+-- Handle up to 1,000 jobs at a time, so that one EXISTS usually shows that none of their ids is taken.
 for first = 1, #ARGV, 2000 do
   local last, seen, added = math.min(first + 1999, #ARGV), {}, {}
   local any_taken = any_id_is_taken(first, last, 2)

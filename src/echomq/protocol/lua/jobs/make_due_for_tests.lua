@@ -46,8 +46,8 @@ for _, id in ipairs(best_effort('ZRANGE', base .. 'flow:parents', 0, -1) or {}) 
   if best_effort('HEXISTS', base .. 'job:' .. id, 'at') == 1 then best_effort('HINCRBY', base .. 'job:' .. id, 'at', '-' .. ARGV[1]) end
 end
 
--- Job expiry times do not move. So if a lane's wait ends at its job's expiry, keep that end until the job's due time
--- moves before it.
+-- An ordered lane's wait for a job ends at the job's due time or its expiry, and expiry times are not moved. So a wait
+-- that ends at the expiry keeps that end, unless the job's new due time is earlier.
 for _, group in ipairs(redis.call('ZRANGE', base .. 'resting', 0, -1)) do
   local id, ends = lane_wait(group)
   local due = id and tonumber(best_effort('HGET', base .. 'job:' .. id, 'due_ms') or nil)

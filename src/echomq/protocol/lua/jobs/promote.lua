@@ -57,7 +57,7 @@ while left > 0 and passed < 1000 do
 end
 local rested = best_effort('ZRANGEBYSCORE', base .. 'resting', '-inf', now_text, 'LIMIT', '0', most_rests)
 if rested and rested[1] then
-  -- Included inside this block so that other queues avoid the cost of defining these functions.
+  -- Included inside this block so that a call with no lane rest to end avoids the cost of defining these functions.
   -- @include end_rests
   selected, claimable = selected + #rested, claimable + end_rests(rested)
 end

@@ -1,7 +1,7 @@
 #!lua flags=allow-oom
 -- reprocess: requeue a dead job, resetting its failure and stall counts but not its token, and removing its expiry
--- (protocol §7). The job gets its deduplication key back, unless another live job holds the key. The key has no TTL,
--- unless it still names this job.
+-- (protocol §7). The job gets its deduplication key back, unless another live job holds the key. A key that still names
+-- this job keeps its TTL; a key that is taken again has none.
 -- This is how a dead job is retried. For the retry after a failed attempt, see retry.lua.
 -- KEYS[1] -> row   KEYS[2] -> dead   KEYS[3] -> pending
 -- ARGV[1] -> id

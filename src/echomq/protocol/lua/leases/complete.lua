@@ -22,7 +22,7 @@ if type(answer) == 'string' then return redis.error_reply(answer) end
 if not ARGV[6] then return math.min(answer, 1) end
 if answer > 0 then enqueue_callback(6) end
 if answer > 0 and ARGV[9] then
-  -- Included inside this block so that other jobs avoid the cost of defining these functions.
+  -- Included inside this block so that a call without a refund avoids the cost of defining these functions.
   -- @include refund_rate
   refund_rate(ARGV[9])
 end

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- complete many: completes jobs in one call, each as `complete` would (protocol §5, §12.3).
+-- complete many: complete several jobs in one call, each as `complete` would (protocol §5, §12.3).
 -- Native version: EMQ.COMPLETEMANY, for active flat jobs that are in no flow and hold no deduplication key.
 -- For a job with a callback, see complete.lua.
 -- KEYS[1] -> active

@@ -13,7 +13,7 @@ local due, refused = parse_due('delay', ARGV[3], ARGV[4])
 if not due then return refused end
 local group = best_effort('HGET', KEYS[1], 'group')
 if ARGV[5] == '1' and group then
-  -- Included inside this block so that other jobs avoid the cost of defining these functions.
+  -- Included inside this block so that only jobs in ordered lanes pay the cost of defining these functions.
   -- @include keep_place
   check_rule_types()
   local reply, _, opened = hand_back('delay', id, token, 'pending')

@@ -43,7 +43,7 @@ if again and row[4] then
 end
 local stay_in_lane
 if again and group and ARGV[13] then
-  -- Included inside this block so that other jobs avoid the cost of defining these functions.
+  -- Included inside this block so that only jobs in ordered lanes pay the cost of defining these functions.
   -- @include keep_place
   check_rule_types()
   stay_in_lane = keep_place
@@ -53,8 +53,8 @@ local opened = leave_place(id, group, place)
 local failures = string.format('%.0f', (tonumber(row[3] or nil) or 0) + 1)
 redis.call('HSET', row_of(id), 'failures', failures)
 if row[6] then
-  -- The run failed before it loaded its memo, so its wait is still open (protocol §15).
-  -- Included inside this block so that other jobs avoid the cost of defining the functions.
+  -- The run failed before it loaded its memo, so the job's last wait has not been recorded as over (protocol §15).
+  -- Included inside this block so that jobs without a wait avoid the cost of defining the functions.
   -- @include memo
   close_wait(id, row[6])
 end

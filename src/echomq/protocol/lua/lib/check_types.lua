@@ -7,7 +7,8 @@ local function check_types(...)
   for _, name in ipairs({ ... }) do redis.call('ZCARD', base .. name) end
 end
 
--- check_lane_types checks a lane's keys, and returns lane_claimable since it has to compute that anyway.
+-- check_lane_types checks the types of a lane's keys. It returns the lane's number of claimable jobs, since the check
+-- computes that anyway.
 local ring_checked, settings_checked
 
 local function check_lane_types(group)
@@ -15,7 +16,8 @@ local function check_lane_types(group)
   ring_checked = ring_checked or redis.call('LLEN', base .. 'ring')
   local claimable = lane_claimable(group)
   if claimable > 0 or settings_checked then return claimable end
-  -- lane_claimable may have returned before reading these, but will read them once the lane has another job.
+  -- lane_claimable may have returned before reading the lane's settings, but will read them once the lane has another
+  -- job. So check their types now.
   redis.call('SISMEMBER', base .. 'paused', group)
   redis.call('HGET', base .. 'glimit', group)
   redis.call('HGET', base .. 'gactive', group)

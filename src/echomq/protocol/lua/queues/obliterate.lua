@@ -4,8 +4,8 @@
 -- a notice of its death.
 -- KEYS[1] -> meta    KEYS[2] -> base key of the queue (any key of it)
 -- ARGV[1] -> force or ''   ARGV[2] -> budget   ARGV[3] -> hold, optional: keep `meta`, so that the queue stays paused
--- returns 0 done; 1 more; 2 more, once the outbox is delivered and the flows being added across queues are finished;
---   EMQSTATE not paused; EMQSTATE active jobs present
+-- returns 0 done; 1 call again; 2 call again after delivering the outbox and finishing the cross-queue flows that are
+--   being added; EMQSTATE not paused; EMQSTATE active jobs present
 -- @include collect_garbage
 -- @include obliterate_steps
 -- @include obliterate_guard
@@ -46,7 +46,8 @@ for _, digest in ipairs(redis.call('LPOP', base .. 'flow:adding', left) or {}) d
 end
 for _, name in ipairs(PLACES) do empty(base .. name, name == 'active') end
 
--- Delete the lanes that `command` finds in a key, one after the other. A lane stays listed until it is empty.
+-- Run `command` on the key `name` to get a lane, delete that lane's jobs, and repeat. A lane stays listed in the key
+-- until it is empty.
 local function erase_lanes(command, name, ...)
   while left > 0 do
     local group = redis.call(command, base .. name, ...)

@@ -22,7 +22,7 @@ if ARGV[6] ~= '0' then
   redis.call('SET', KEYS[1] .. ':dependencies', ARGV[6])
   redis.call('HSETNX', KEYS[1], 'child_news', '0')
 end
--- The job has stalled before, but has now made progress. Lower its stall counts so that it still runs in isolation but
--- does not die.
+-- The job has stalled before, but has now made progress. Lower its stall counts so that those stalls do not make it
+-- dead, but keep `stalled` high enough that a job that was being run in isolation stays isolated.
 if advances then redis.call('HSET', KEYS[1], 'stalled', math.min(stalled, 2), 'stalled_alone', '0') end
 return { standing, 0 }

@@ -2,7 +2,8 @@
 -- cron coming: read a page of the schedules in `cron` and `plans` that will be due in a time range (protocol §9).
 -- KEYS[1] -> cron
 -- ARGV[1] -> after ms   ARGV[2] -> until ms   ARGV[3] -> how many to skip   ARGV[4] -> limit
--- returns the total number in the range, {{name, registry, schedule_record} ...} with unsorted stamps
+-- returns the total number in the range, {{name, registry, schedule_record} ...}. The records' stamps are the cheaper
+--   `unsorted` kind: see schedule_record.lua
 -- @include collect_garbage
 -- @include schedule_record
 -- @include best_effort

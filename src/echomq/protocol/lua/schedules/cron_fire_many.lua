@@ -3,8 +3,8 @@
 -- that has changed, is not due or raises an error is skipped; the client then calls cron_fire.lua, which reports the
 -- reason.
 -- KEYS[1] -> cron
--- ARGV -> the ten arguments of cron_fire.lua for each, with the unsorted stamp of cron_coming.lua
--- returns how many advanced, the enqueued ids; EMQKIND
+-- ARGV -> per schedule, the ten arguments of cron_fire.lua, with the stamp that cron_coming.lua returned
+-- returns the number of schedules that advanced, and the enqueued ids; EMQKIND
 -- @include collect_garbage
 -- @include check_job_id
 -- @include fire_schedule

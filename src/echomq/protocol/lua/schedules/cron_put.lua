@@ -16,7 +16,7 @@
 local name, kind = ARGV[1], ARGV[4]
 local kinds, was = { 'repeat', 'cron', 'plans' }, registry_of(name)
 if stamp_of('repeat', name) ~= ARGV[2] or stamp_of(was, name) ~= ARGV[3] then return 0 end
--- This also checks each registry's type before the first write.
+-- Reading the name's score in each registry also checks the registry's key type before the first write.
 local is_new = ARGV[2] == '' and ARGV[3] == ''
 for _, each in ipairs(kinds) do is_new = not redis.call('ZSCORE', base .. each, name) and is_new end
 local record, before = base .. kind .. ':' .. name, base .. was .. ':' .. name

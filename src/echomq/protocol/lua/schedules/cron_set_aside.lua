@@ -1,5 +1,6 @@
 #!lua flags=allow-oom
--- cron set aside: stop a schedule with an unreadable record from being due forever; the record stays (protocol §9).
+-- cron set aside: stop firing a schedule whose record is unreadable, since it would otherwise stay due forever
+-- (protocol §9). The record is kept.
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name   ARGV[2] -> the stamp that was read
 -- returns 1; 0 when it has changed since

@@ -14,7 +14,7 @@
 local name, kind, score = ARGV[1], ARGV[3], ARGV[4]
 local was = registry_of(name)
 if stamp_of('repeat', name) ~= '' or stamp_of(was, name) ~= ARGV[2] then return 0 end
--- A key of the wrong type makes these fail, before anything is written.
+-- Read both registries, so that a key of the wrong type fails the call before anything is written.
 redis.call('ZCARD', base .. 'cron')
 redis.call('ZCARD', base .. 'plans')
 redis.call(score == '' and 'SREM' or 'SADD', base .. 'declared', name)

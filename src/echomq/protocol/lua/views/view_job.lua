@@ -5,10 +5,11 @@
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> how many bytes of a long value to return   ARGV[3] -> how many log lines
 -- ARGV[4] -> the approximate number of children to list per outcome
--- returns now ms; state; score on active or schedule or ''; TTL in ms of the lock, of the stored result, -2 for none;
---   bytes of the result, result; children outstanding or nil; a list of field, bytes, value ... of the row; how many
---   log lines; a list of the last; then for processed, failed and unsuccessful a list: how many, child, value ...;
---   its memo's field names, without the values, which may be too large; its stored options as a JSON object, or nil
+-- returns now ms; state; score on active or schedule or ''; the TTLs in ms of the lock and of the stored result, -2
+--   for none; the result's size in bytes; the result; the number of outstanding children or nil; the row, as a list of
+--   field, size in bytes, value ...; the number of log lines; a list of the last lines; for each of processed, failed
+--   and unsuccessful, a list of count, child, value ...; the memo's field names, without the values, which may be too
+--   large; the job's stored options as a JSON object, or nil
 -- @include now
 -- @include describe_job
 -- @include values_key

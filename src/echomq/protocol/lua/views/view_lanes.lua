@@ -2,9 +2,10 @@
 -- view lanes: read the counts and settings of some lanes atomically (protocol §6, §7).
 -- KEYS[1] -> any key of the queue
 -- ARGV -> group ...
--- returns a list per lane: group, depth, its oldest id or '', active, limit, weight, text (nil when absent), 1 paused or
---   0, how many could be claimed now, when it opens or nil, its `:pause` field if it opens because a pause ends, its
---   head_times, its rate's n and period ms, and who has set its limit and its rate: code or operator (nil if absent)
+-- returns a list per lane: group; pending count; oldest id or ''; active count, limit, weight and name, each nil if
+--   absent; 1 if paused or 0; how many jobs could be claimed now; when the lane opens, or nil; its `:pause` field, if
+--   it opens because a pause ends; its head_times; its rate's n and period ms; who set its limit and who set its
+--   rate, each code, operator or nil
 -- A rest whose time is over is ignored, so that the lane's jobs are shown as waiting for a worker.
 -- @include lane_rules
 -- @include lane_rate

@@ -2,7 +2,8 @@
 -- check queues: find which of many queues need a worker's attention, and renew its heartbeat in them (protocol §12.2).
 -- A queue that cannot be read is reported as needing a beat.
 -- KEYS -> `pending` of each queue
--- ARGV[1] -> the worker's name   ARGV[2] -> forget ms, or '' to skip the heartbeats   ARGV[3] -> '1' to check retention
+-- ARGV[1] -> the worker's name   ARGV[2] -> ms after which a silent worker is dropped, or '' to skip the heartbeats
+-- ARGV[3] -> '1' to check retention
 -- returns pairs of a queue's index, from 0, and what it needs: claim, beat, heartbeat or retention
 -- @include now
 local found, forget, now_text = {}, tonumber(ARGV[2]), string.format('%.0f', now)

@@ -50,7 +50,8 @@ for i = 2, #ARGV, 7 do
   end
 end
 
--- Both sets live as long as their last entry. GT alone would leave a new set without an expiry.
+-- Add entries to one of the two sets of completed jobs, and make the set expire with its last entry. PEXPIREAT with GT
+-- alone would leave a new set without an expiry.
 local function list(completed, entries)
   if not best_effort('ZADD', completed, unpack(entries)) then return false end
   if redis.call('PEXPIREAT', completed, last_end, 'GT') == 0 then redis.call('PEXPIREAT', completed, last_end, 'NX') end

@@ -26,8 +26,8 @@ local function settled(parent, id)
   return counted(row, id) or redis.call('HEXISTS', row .. ':failed', id) == 1
 end
 
--- Check the types of the keys that count_at_once will write, including those above the parents that this call will
--- create.
+-- Check the types of the keys that count_at_once will write. This includes the ancestors of any parent that this call
+-- has yet to create.
 local links = {}
 
 local function check_count_types(id, parent, queue)
@@ -86,8 +86,8 @@ local function add_flow_nodes(args, options, accepted)
       end
     end
   end
-  -- An existing parent was added together with its children in this queue. So if all of the given children are new, the
-  -- parent is waiting for different children.
+  -- A parent that already exists was added together with its children in this queue. So if all the children given here
+  -- are new, the existing parent is waiting for different children, and the flow is refused.
   for i = 1, #args, 5 do
     local children = tonumber(args[i + 4])
     if plan[i] == THERE and children > 0 and fresh[args[i]] == children and not accepted then

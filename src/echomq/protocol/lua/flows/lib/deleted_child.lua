@@ -1,9 +1,9 @@
--- Return a deleted child for which a dead parent would wait forever, or nil (protocol §8). `named` and `last_error` are
--- the row's `deleted_child` and `last_error`.
+-- Return the id of a deleted child that a dead parent would wait for forever if it were retried, or nil (protocol §8).
+-- `named` and `last_error` are the fields `deleted_child` and `last_error` of the parent's row.
 -- @include tell_parent
 
 local function deleted_child(id, named, last_error)
-  -- Older versions name a deleted child only in the error.
+  -- Older versions don't write `deleted_child`, so also look for the child's id in the parent's error.
   local killer, reason = string.match(last_error or '', '^child (%w+) failed: (%l+)$')
   local deleted = named or (is_deletion(reason) and killer)
   -- The row names only the last deleted child. Even if that child has been counted since, others may be missing, so

@@ -11,7 +11,8 @@ local function expire_values(row, ttl)
   if ttl == '0' then redis.call('UNLINK', ids) else redis.call('PEXPIRE', row .. ':processed', ttl) end
   for first = 1, #children, 1000 do
     local fields = {}
-    -- Store a marker, because a stalled run of the parent would read an empty string as a result of None.
+    -- Replace each child's result with the marker `!expired`. An empty string would not do, because a stalled run of
+    -- the parent would read it as the result None.
     for i = first, math.min(first + 999, #children) do fields[#fields + 1], fields[#fields + 2] = children[i], '!expired' end
     best_effort('HSET', ids, unpack(fields))
   end

@@ -10,7 +10,8 @@ local function release_parent(id)
     unpack(redis.call('HMGET', row, 'state', 'priority', 'group', 'in', 'at', 'expires_in', 'behind'))
   if state ~= 'awaiting_children' then return end
   local due = math.min(math.max(now + (tonumber(delay or nil) or 0), tonumber(at or nil) or 0), 2 ^ 53 - 1)
-  -- A parent with a lane goes through `schedule`, because the caller may be in the middle of rotating the ring.
+  -- A parent with a lane is scheduled instead of made pending, because the caller may be in the middle of rotating the
+  -- ring of lanes.
   local is_scheduled = due > now or group or behind
   redis.call('HSET', row, 'state', is_scheduled and 'scheduled' or 'pending', 'due_ms', string.format('%.0f', due))
   if is_scheduled then redis.call('ZADD', base .. 'schedule', due, id) else add_pending(id, nil, priority) end

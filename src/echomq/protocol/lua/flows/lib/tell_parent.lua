@@ -16,7 +16,7 @@ local function mark_dead(id, reason, has_callback)
   local row = row_of(id)
   redis.call('ZADD', base .. 'dead', 0, id)
   redis.call('HSET', row, 'state', 'dead', 'last_error', reason, 'died_ms', string.format('%.0f', now))
-  -- Included inside this block so that completions avoid the cost of defining the function.
+  -- Included inside this block so that calls in which no job dies avoid the cost of defining the function.
   -- @include count_death
   count_death(id, reason)
   free_dedup_key(id, redis.call('HGET', row, 'dedup'))
@@ -37,7 +37,7 @@ end
 local function tell_gatherer(parent)
   local row = redis.call('HMGET', row_of(parent), 'child_news', 'waits')
   if not row[1] then return end
-  -- Included inside this block so that flows avoid the cost of defining the function.
+  -- Included inside this block so that parents without a gather avoid the cost of defining the function.
   -- @include end_wait
   redis.call('HSET', row_of(parent), 'child_news', '1')
   if string.sub(row[2] or '', 1, 7) == 'gather:' then end_wait(parent) end
@@ -46,7 +46,8 @@ end
 local function count_down(parent)
   local row = row_of(parent)
   local left = (tonumber(redis.call('GET', row .. ':dependencies') or nil) or 0) - 1
-  -- The count may already be zero, because the children of an abandoned gather also decrement the next gather's count.
+  -- The number of outstanding children may already be zero, because the children of an abandoned gather also decrement
+  -- the count of the next gather.
   if left <= 0 then tell_gatherer(parent) end
   if left < 0 then return end
   redis.call('SET', row .. ':dependencies', string.format('%.0f', left), 'KEEPTTL')
@@ -57,8 +58,8 @@ local function count_down(parent)
   end
 end
 
--- Whether this child has already lowered the parent's count. A death that fails the parent does not lower it, so a
--- reprocessed parent waits until the child ends again.
+-- Whether this child has already lowered the parent's count of outstanding children. A death that fails the parent does
+-- not lower the count, so a reprocessed parent waits until the child ends again.
 local function counted(row, child)
   return redis.call('HEXISTS', row .. ':processed', child) == 1
     or redis.call('HEXISTS', row .. ':unsuccessful', child) == 1
@@ -115,7 +116,7 @@ local function child_dead(parent, child, policy, reason)
   return true
 end
 
--- Iterate over the queue and id of each parent in a row's `also`.
+-- Iterate over a job's additional parents, given its row's `also` field. Yields each parent's queue and id.
 local function further_parents(also) return string.gmatch(also or '', '([^%z]+)%z([^%z]+)') end
 
 -- Notify a job's parents that it has completed. Returns whether a notice was added to the outbox.
@@ -156,7 +157,7 @@ local function check_parent_types(id)
   return true
 end
 
--- The policy for a child's death is 'id' (ignore) or 'fp' (fail the parent). death_entry builds its outbox entry.
+-- Return the policy for a child's death: 'id' (ignore the death) or, by default, 'fp' (fail the parent).
 local function policy_of(text) return text == 'id' and 'id' or 'fp' end
 
 local function death_entry(id, queue, parent, policy, reason)

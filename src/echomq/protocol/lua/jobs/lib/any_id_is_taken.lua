@@ -1,4 +1,5 @@
--- Whether id_is_taken holds for any of ARGV[first], ARGV[first + step] ... up to `last`: at most 1,000 ids, in one command.
+-- Whether any of the ids ARGV[first], ARGV[first + step] ... ARGV[last] has a row or a stored result. Checks at most
+-- 1,000 ids, in one command.
 -- @include read_row
 
 local function any_id_is_taken(first, last, step)

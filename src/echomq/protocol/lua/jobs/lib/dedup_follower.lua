@@ -1,7 +1,7 @@
 -- A follower is a job that was sent while the holder of its deduplication key was running, and that runs after the
 -- holder ends (protocol §7). It waits in `schedule` with the fields `behind` (the running job) and `due` (its own due
--- time), and the running job's row names it in `follower`. free_dedup_key releases it. Older clients do not, so its
--- score is the time at which to check again.
+-- time), and the running job's row names it in `follower`. free_dedup_key releases the follower when the holder ends.
+-- Older clients do not release followers, so the follower's score is a time at which to check on the holder again.
 -- @include read_row
 -- @include dedup_follower_time
 -- @include restart_expiry
@@ -31,12 +31,13 @@ local function hold_follower(id)
     restart_expiry(id, math.max(due, now))
     return false
   end
-  -- Included inside this block so that other jobs avoid the cost of defining these functions.
+  -- Included inside this block so that jobs that are not followers avoid the cost of defining these functions.
   -- @include lane_wait
   local awaited, wait_ends = lane_wait(row[4])
   local waits = row[1] == 'scheduled' or awaited == before
   local takes_over = waits and not row[3] and redis.call('EXISTS', row_of(before) .. ':dependencies') == 0
-  -- Pass the arguments on once per send, even if they are equal, because they may refer to data that has changed.
+  -- Copy the follower's arguments to its predecessor once per send. Do so even if the arguments are equal, because they
+  -- may refer to data that has changed.
   if takes_over and redis.call('HEXISTS', row_of(id), 'payload') == 1 and redis.call('HSETNX', row_of(id), 'passed', '1') == 1 then
     restart_expiry(id, math.max(due, now))
     replace_payload(before, redis.call('HGET', row_of(id), 'payload'))

@@ -10,7 +10,7 @@ local function free_dedup_key(id, key)
   if not key then return end
   local follower, before, latest, schedule = unpack(read_row(id, 'follower', 'behind', 'latest', 'awaited_by') or {})
   if schedule then
-    -- Included inside this block so that other jobs avoid the cost of defining the function.
+    -- Included inside this block so that jobs that no schedule waits for avoid the cost of defining the function.
     -- @include release_schedule
     redis.call('HDEL', row_of(id), 'awaited_by')
     if key == '' then redis.call('HDEL', row_of(id), 'dedup') end

@@ -5,8 +5,9 @@
 
 -- Return the state of a job that is running or may still run, with 'cancelling' for an active job that was asked to
 -- stop. A flow's parent, or a job that has recorded a step or wait (protocol §15), counts as active because it cannot
--- take new arguments. For any other job, return nil, whether it expired without having run, and its predecessor if it
--- is a follower.
+-- take new arguments.
+-- For a job that will not run, return three values: nil, whether the job expired without having run, and the job's
+-- predecessor if it is a follower.
 local function live_state(id)
   local row = read_row(id, 'state', 'cancel', 'payload', 'failures', 'last_error', 'behind', 'due', 'reached', 'expires_in')
   if not row then return nil end

@@ -24,7 +24,7 @@ local function leave_place(id, group, place)
     if redis.call('ZREM', base .. 'pending', id) == 0 and not group then best_effort('ZREM', base .. 'flow:held', id) end
     if group then
       redis.call('ZREM', lane_of(group), id)
-      -- Included inside this block so that other jobs avoid the cost of defining these functions.
+      -- Included inside this block so that jobs without a lane avoid the cost of defining these functions.
       -- @include lane_wait
       end_wait_for_gone_job(group)
     end

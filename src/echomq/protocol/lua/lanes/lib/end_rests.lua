@@ -2,7 +2,8 @@
 -- @include lane_names
 -- @include lane_rules
 
--- Returns how many jobs became claimable. A lane with a key of the wrong type stays off the ring, for `audit` to find.
+-- End the rests of the given lanes, and return how many jobs became claimable. A lane with a key of the wrong type
+-- stays off the ring, and is left for `audit` to find.
 local function end_rests(groups)
   local fields, opened = {}, 0
   for i, group in ipairs(groups) do fields[i] = group .. ':pause' end

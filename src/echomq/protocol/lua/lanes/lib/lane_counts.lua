@@ -7,12 +7,14 @@
 
 local function lane_of(group) return base .. 'g:' .. group .. ':pending' end
 
--- An optimization for scripts that read many lanes: after skip_absent_settings, a kind of setting that no lane has is
--- not read again. Code that writes such a setting must set its flag.
+-- Whether any lane may be paused, limited or resting. Scripts that read many lanes call skip_absent_settings to clear
+-- the flag of each setting that no lane has, so that the setting is not read for every lane. Code that writes such a
+-- setting must set its flag again.
 local any_paused, any_limit, any_resting = true, true, true
 
 local function skip_absent_settings()
-  -- EXISTS counts a key once per mention, so naming `glimit` twice shows which of the two keys exist.
+  -- EXISTS counts a key once per mention, so naming `glimit` twice lets one call show which of `paused` and `glimit`
+  -- exist.
   local found = redis.call('EXISTS', base .. 'paused', base .. 'glimit', base .. 'glimit')
   any_paused, any_limit = found % 2 == 1, found >= 2
   any_resting = any_limit and redis.call('EXISTS', base .. 'resting') == 1
@@ -34,9 +36,9 @@ end
 
 local function lane_open(group) return lane_claimable(group) > 0 end
 
--- Call after anything that may have opened or closed a lane. `before` is its earlier lane_claimable; without it, the
--- whole ring may be searched. Returns how many more jobs are claimable now, which is the number of wakes to push
--- (protocol §12.2).
+-- Add a lane to the ring or remove it, after anything that may have opened or closed the lane. `before` is the result
+-- of lane_claimable before that change; without it, the whole ring may be searched. Returns how many more jobs are
+-- claimable now, which is the number of wakes to push (protocol §12.2).
 local function update_ring(group, before)
   local served = lane_claimable(group)
   if served > 0 and before ~= nil and before > 0 then return math.max(served - before, 0) end
@@ -55,7 +57,7 @@ local function update_ring(group, before)
     redis.call('RPUSH', ring, group)
     stale.write(group, (stale.read(group)), stale.head() + length)
   elseif served > 0 and redis.call('LINDEX', ring, -1) ~= group then
-    -- The last entry may already be this lane's, if a claim is serving the lane right now.
+    -- Append the lane only if it is not already last on the ring, as it is while a claim is serving it.
     redis.call('RPUSH', ring, group)
   end
   return math.max(served - (before or 0), 0)

@@ -39,7 +39,7 @@ local function forget_lane(group)
   best_effort('HDEL', base .. 'lanes:jobs', group)
   local is_listed = any_limit and best_effort('HEXISTS', base .. 'glimit', group) ~= 0
   if is_listed then
-    -- Included inside this block so that other lanes avoid the cost of defining these functions.
+    -- Included inside this block so that lanes not listed in `glimit` avoid the cost of defining these functions.
     -- @include lane_rules
     local is_sound, stays = pcall(write_rule, group, group, nil)
     is_listed = stays or not is_sound

@@ -4,7 +4,8 @@
 -- @include now
 -- @include key_prefix
 
--- Return a lane's effective rate: the operator's if set, otherwise the sent rule's. Returns nil if there is no rate.
+-- Return a lane's effective rate: the rate that an operator set, or else the rate that came with the newest send.
+-- Returns nil if there is no rate.
 local function rate_in_force(group, operators, sent)
   local most, period = string.match(operators or sent or '', '([1-9]%d*) ([1-9]%d*)$')
   return most and { most = tonumber(most), period = tonumber(period), starts = base .. 'g:' .. group .. ':starts' }

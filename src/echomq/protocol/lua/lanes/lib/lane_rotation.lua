@@ -28,8 +28,8 @@ local function read_settings()
   end
 end
 
--- Take up to `share` jobs from a lane. Returns whether it took any, and whether the lane is still open. A job lowers
--- lane_claimable by one at most, so the lane is only read again when it may have closed.
+-- Take up to `share` jobs from a lane. Returns whether it took any, and whether the lane is still open. Taking a job
+-- lowers the lane's claimable count by at most one, so the count is read again only when it may have reached zero.
 local function from_lane(group, claimable, share, rate)
   local before = taken
   while claimable > 0 and #stuck < 1000 do

@@ -1,12 +1,13 @@
 -- An ordered lane waits for a job that must run again (protocol §6). The job is pending, and the lane has a timed
--- pause. The pause's field is `<id> <ms that the wait adds to any other pause>`, followed by ` retry` if the job has
--- failed. pause_lane.lua starts such a wait.
+-- pause. The lane's `<group>:pause` field in `lanes:rules` is `<id> <ms that the wait adds to any other pause>`,
+-- followed by ` retry` if the job has failed. pause_lane.lua starts such a wait.
 -- @include now
 -- @include key_prefix
 -- @include best_effort
 -- @include wake
 
--- Return the job that a lane waits for, when the wait ends, and the other two parts of the field; or nil.
+-- Return the job that a lane waits for, when the wait ends, the ms that the wait adds to any other pause, and its kind
+-- (' retry' or ''). Returns nil if the lane waits for no job.
 local function lane_wait(group)
   local field = group and best_effort('HGET', base .. 'lanes:rules', group .. ':pause')
   local id, added, kind = string.match(field or '', '^(%w+) (%d+)(.*)$')

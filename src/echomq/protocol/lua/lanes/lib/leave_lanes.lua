@@ -45,7 +45,7 @@ local function leave_open_lanes()
   return opened
 end
 
--- Returns how many jobs became claimable.
+-- Update the lanes of all the recorded jobs, and return how many jobs became claimable.
 local function leave_lanes()
   local opened = #open_lanes > 0 and leave_open_lanes() or 0
   for _, job in ipairs(in_order) do

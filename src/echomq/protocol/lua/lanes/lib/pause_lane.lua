@@ -3,7 +3,7 @@
 -- @include lane_rules
 -- @include lane_wait
 
--- With an `id` and a `kind`, the lane waits for that job, as lane_wait.lua describes.
+-- Pause the lane until `ends`. If `id` and `kind` are given, the pause is a wait for that job: see lane_wait.lua.
 local function pause_lane(group, ends, id, kind)
   local before = lane_claimable(group)
   -- A pause overwrites a rest caused by the rate limit. That is safe, because the next claim checks the rate again.

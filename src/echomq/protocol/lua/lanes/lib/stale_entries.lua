@@ -36,9 +36,9 @@ local function stale_entries()
       stale.write(group, stale.read(group) + 1, 0)
     end
   end
-  -- Call after a claim has rotated a lane's entry from the head to the end. Returns whether the entry was stale and has
-  -- been dropped, and the cost of this call in units of dropped entries. An open lane's entry is dropped only if the
-  -- lane is confirmed to have another.
+  -- Drop the ring entry that a claim has just rotated from the head to the end, if the entry is stale. An open lane's
+  -- entry is dropped only if the lane is confirmed to have another. Returns whether the entry was dropped, and the cost
+  -- of this call, where a simple drop costs 1.
   function stale.drop(group, open)
     stale.head_left()
     local count, newest = stale.read(group)

@@ -60,8 +60,9 @@ local function count_of(text)
   return text
 end
 
--- Activate a job that was already removed from its set; return false if there is no job to run. `served` is the lane it
--- came from, whose ring entry the caller updates. Another client may have left a lane's job in flat `pending`.
+-- Activate a job that was already removed from its set; return false if there is no job to run. `served` is the lane
+-- that the job came from, whose ring entry the caller updates. A job from flat `pending` can have a lane too, if
+-- another client left it there; the ring is then updated here.
 local function activate_job(id, served)
   touched, reading_id, reading_lane = true, id, served
   local row = read_row(id, 'payload', 'attempts', 'failures', 'stalled', 'group', 'cancel', 'state')
@@ -82,7 +83,7 @@ local function activate_job(id, served)
     return false
   end
   local attempts = row[2] == '0' and 1 or (tonumber(row[2] or nil) or 0) + 1
-  -- Pass a string: converting a number for a command costs as much as a lookup.
+  -- Pass the attempts as a string, because having the server convert a Lua number costs as much as a lookup.
   redis.call('HSET', row_of(id), 'state', 'active', 'attempts', attempts == 1 and '1' or string.format('%.0f', attempts))
   local group, failures, stalled = row[5], row[3], row[4]
   jobs[reply_length + 1], jobs[reply_length + 2], jobs[reply_length + 3] = id, row[1], attempts
@@ -104,8 +105,7 @@ local function has_expired(n)
   return (tonumber(expiry_of(jobs[6 * n - 1]) or nil) or now) < now
 end
 
--- Return the error from a lane with a key of the wrong type, if the claim hit such a lane, took no job and wrote
--- nothing.
+-- Return the error raised by a lane with a key of the wrong type, but only if the claim took no job and wrote nothing.
 local function only_broken_lanes() return taken == 0 and not touched and lane_error end
 
 -- Put back jobs that left their set but did not become active. Call at the end of every claim, even a failed one.

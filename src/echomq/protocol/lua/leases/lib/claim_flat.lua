@@ -17,7 +17,8 @@ local function from_flat(limit)
       if activate_job(ids[i]) then
         limit = limit - 1
       elseif behind and redis.call('ZCARD', pending) > behind then
-        -- This job's death released a parent, which may sort before the remaining ids.
+        -- This job died and released a parent, which may sort before the remaining ids. So put those ids back and read
+        -- the set again.
         rare_paths().add_all_pending(pending, ids, i + 1)
         popped = {}
         break

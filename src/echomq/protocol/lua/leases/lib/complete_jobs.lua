@@ -76,7 +76,7 @@ local function complete_batch(args, first, last, answers)
   if completed == 0 then return end
   local opened = lanes and lanes.leave() or 0
   if redis.call('EXISTS', unpack(parent_keys)) > 0 then
-    -- Included inside this block so that other jobs avoid the cost of defining these functions.
+    -- Included inside this block so that jobs without children avoid the cost of defining these functions.
     -- @include expire_parent_keys
     for i = 1, n do
       local answer = answers[before + i]

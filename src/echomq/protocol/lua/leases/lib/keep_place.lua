@@ -8,8 +8,8 @@
 local function keep_place(id, group, due, kind, opened, claimed)
   redis.call('HSET', row_of(id), 'due_ms', string.format('%.0f', math.max(due, now)))
   local expiry = tonumber(expiry_of(redis.call('HGET', row_of(id), 'payload')) or nil)
-  -- If the job had already expired when it was claimed, its consumer ignores expiry. Ending the wait early would then
-  -- cause a busy loop.
+  -- End the wait at the job's expiry, unless the job had already expired when it was claimed. In that case its consumer
+  -- ignores expiry, and ending the wait early would cause a busy loop.
   if expiry and expiry >= (tonumber(claimed) or 0) then due = math.min(due, expiry + 1) end
   if due > now then pause_lane(group, due, id, kind) end
   return make_pending(id, group) + (due > now and 0 or opened)

@@ -7,7 +7,7 @@ local function delete_waiting(set, limit)
   while gone < limit and passed < 1000 do
     local ids = redis.call('ZRANGE', set, passed, passed + math.min(limit - gone, 1000) - 1)
     if #ids == 0 and not released then break end
-    -- A released parent may sort before the skipped jobs, so start over at the end.
+    -- On reaching the end of the set, start over, because a parent released meanwhile may sort before the skipped jobs.
     if #ids == 0 then passed, released = 0, false end
     local out = {}
     for _, id in ipairs(ids) do

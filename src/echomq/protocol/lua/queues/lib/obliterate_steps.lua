@@ -6,7 +6,7 @@
 local PLACES = { 'active', 'pending', 'schedule', 'dead', 'flow:held' }
 local REGISTRIES = { 'repeat', 'cron', 'plans' }
 local LANE_HASHES = { 'glimit', 'gactive', 'gweight', 'lanes' }
--- These two keys affect flows in other queues, so the client empties them instead of the scripts.
+-- The outbox and the flow backups affect flows in other queues, so the client empties them instead of the scripts.
 local OUTBOX, COPIES = 'flow:outbox', 'flow:backup'
 local HINTS = {
   'ring:stale', 'ring:mended', 'lanes:jobs', 'lanes:rules', 'resting', 'turn:lane', 'declared', 'flow:parents',

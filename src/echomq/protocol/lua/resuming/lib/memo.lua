@@ -1,6 +1,7 @@
--- A job's memo is the fields `m:<kind>:<name>` of its row, each `<ms> <value>` (protocol §15). A step has
--- `<ms>-<ms that it took>-<fields in the row> <value>`; the last number orders the steps of one millisecond.
--- `memo_size` counts the bytes of the values.
+-- A job's memo is stored in its row, in fields named `m:<kind>:<name>` (protocol §15). Each field holds
+-- `<time in ms> <value>`. A step's field holds `<time in ms>-<duration in ms>-<number of fields in the row> <value>`,
+-- where the third number orders the steps recorded within one millisecond.
+-- The field `memo_size` is the total size of the values in bytes.
 -- @include read_row
 -- @include now
 local STAMP = string.format('%.0f ', now)

@@ -16,7 +16,7 @@ local function note_run_times(id, ...)
     local at = events[i + 1]
     if at and at >= (last or 0) then text, last = text .. events[i] .. base36(at - (last or at)), at end
   end
-  -- A job may run any number of times, so only the latest events stay.
+  -- Keep only the latest events, because a job may run any number of times.
   text = string.match(string.sub(text, -math.min(16 * redis.call('HLEN', row), 2048)), '%u.*')
   if text then redis.call('HSET', row, 'runs', string.format('%.0f ', last) .. text) end
 end

@@ -2,7 +2,8 @@
 -- record are removed. Up to 10,000 names that are not UTF-8 are skipped: only the client that wrote them can use them.
 -- @include key_prefix
 
--- As strict as a client's decoder: no overlong forms, no surrogates, nothing beyond U+10FFFF.
+-- Whether the text is valid UTF-8. The check is as strict as a client's decoder: no overlong forms, no surrogates,
+-- nothing beyond U+10FFFF.
 local function is_utf8(text)
   local i, n = string.find(text, '[\128-\255]') or #text + 1, #text
   while i <= n do
@@ -39,7 +40,8 @@ local function each_due_schedule(key, upto, limit, each)
   end
 end
 
--- Return name, score, every ms, template, first interval per due schedule. Every ms is 0 for an unreadable record.
+-- due_repeats returns the name, score, period in ms, template and first interval of each due schedule, as a flat list.
+-- The period is 0 for an unreadable record.
 -- @include check_period
 
 local function due_repeats(key, upto, limit)

@@ -10,9 +10,9 @@
 -- @include note_blocked
 local now_text, owed_wakes = string.format('%.0f', now), 0
 
--- Make a schedule wait until a job ends. Every path that ends a job frees its deduplication key, so an empty `dedup`
--- field makes that step release the schedule, at no cost to other jobs. Older clients do not release it, so the
--- schedule's score is a time to check again, with increasing intervals.
+-- Make a schedule wait until a job ends. The job gets a `dedup` field, empty if necessary, because every path that ends
+-- such a job calls free_dedup_key, which also releases the schedule. Other jobs pay nothing for this. Older clients do
+-- not release the schedule, so its score is set to a time at which to check again, at increasing intervals.
 local function wait_for(id, name, record, age)
   local target = base .. 'plans:' .. name
   if id ~= record.left_id then
@@ -74,7 +74,7 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
   local gap_ms = first_id and not record.after_end and next_slot ~= '' and next_slot - ARGV[to - 2] or math.huge
   if record.overlap or record.after_end then check_types('active', 'pending', 'schedule') end
   if record.overlap == 'cancel' and first_id and former(record, last) then
-    -- Included inside this block so that other schedules avoid the cost of defining these functions.
+    -- Included inside this block so that only schedules that cancel a run pay the cost of defining these functions.
     -- @include cancel_or_request
     check_lane_types(record.group ~= '' and record.group)
     for _, id in ipairs(unfinished_runs(record, last)) do cancel_or_request(id, 'cancelled: its schedule is due again') end

@@ -29,7 +29,8 @@ local function schedule_record(kind, name, unsorted)
   return out
 end
 
--- stamp_of returns '' for an unknown name. is_record checks the type, since another client may have written anything.
+-- stamp_of returns a schedule's stamp, or '' for an unknown name. is_record returns whether a key is a hash, since
+-- another client may have stored any type there.
 local function stamp_of(kind, name) return schedule_record(kind, name)[2] or '' end
 
 local function is_record(key) return redis.call('TYPE', key).ok == 'hash' end

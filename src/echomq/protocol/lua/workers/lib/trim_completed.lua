@@ -1,6 +1,6 @@
--- Remove up to `most` jobs from the list of completed jobs, and return how many (protocol §3). First go the jobs whose
--- `:info` copy has expired. Then, while the list is over the queue's `completed_max`, the jobs closest to expiry are
--- removed with their copies. Results stay.
+-- Remove up to `most` jobs from the list of completed jobs, and return how many (protocol §3). Jobs whose `:info` copy
+-- has expired are removed first. Then, while the list is over the queue's `completed_max`, the jobs closest to expiry
+-- are removed with their copies. Stored results are kept.
 -- @include now
 -- @include read_row
 -- @include best_effort
