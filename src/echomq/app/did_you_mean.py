@@ -28,6 +28,6 @@ def check_keywords(
             near = get_close_matches(keyword[:MAX_CHARS], known, n=1)
             hint = f"did you mean {near[0]}?" if near else f"it takes {', '.join(known)}"
             hint = (hints or {}).get(keyword, hint)
-            if "max_attempts" in known:  # these are the options of a job or a send
+            if "max_attempts" in known:  # only the options of a job or a send include `max_attempts`
                 hint = keyword_advice(keyword) or hint
             raise TypeError(f"{what}() got an unexpected keyword argument {keyword!r:.200}; {hint}")

@@ -30,7 +30,8 @@ class LineFormatter(logging.Formatter):
     """A formatter that can also format lines without creating log records."""
 
     def lines(self, logger: str, level: int, entries: Iterable[tuple[str, Mapping[str, object]]]) -> list[str]:
-        """Return what `format` would for records made now, given the message and the extra fields of each."""
+        """Return the lines that `format` would produce for records created now. Each entry is (message, extra
+        fields)."""
         raise NotImplementedError
 
 
@@ -89,7 +90,7 @@ class BatchingHandler(logging.StreamHandler[TextIO]):
 
 
 def only_reader(logger: logging.Logger, level: int) -> BatchingHandler | None:
-    """Return the `BatchingHandler` that would write the logger's records, if no other code could notice them.
+    """Return the `BatchingHandler` for the logger's records if no other code could see them, or else None.
 
     Such code is another handler, a filter, a formatter, a record factory, or a patch of `Logger`, as Sentry's is.
     """

@@ -51,7 +51,7 @@ class _Missing:
         self._owner, self._name, self._advice = owner, name, advice
 
     def __get__(self, instance: object, kind: type) -> object:
-        try:  # a user's subclass may inherit the name from a later base
+        try:  # a user's subclass may inherit this attribute from a base class that comes later in the MRO
             return getattr(cast("object", super(self._owner, kind if instance is None else instance)), self._name)
         except AttributeError:
             # Passing `name` stops Python from adding its own "Did you mean" suggestion.

@@ -58,7 +58,7 @@ class LocalCalls:
         if self._layers or host.layers:
             context = run.context(member.token)
             middleware = MiddlewareRunner(context, [*self._layers, *host.layers], {}, {}, host.side_threads)
-        elif active is None:  # otherwise `current_job()` creates the context on demand
+        elif active is None:  # for a job that a worker has claimed, `current_job()` creates the context on demand
             context = run.context(member.token)
         outcome = await run.run_async(active, context, middleware, host.batches.join, (member, self), {})
         return member.refusal or outcome
@@ -114,7 +114,7 @@ class _Call:
         limit_s = None if self._timeout_ms is None or self._host.is_job_process else self._timeout_ms / 1_000
         try:
             await asyncio.wait([task], timeout=limit_s)
-            if self._token.granted_ms:  # see `take_over_from_thread`
+            if self._token.granted_ms:  # `take_over_from_thread` has extended the timeout
                 await asyncio.wait([task], timeout=self._token.granted_ms / 1_000)
         except asyncio.CancelledError:
             await self._interrupt(task)

@@ -78,7 +78,10 @@ class Caller(Protocol):
         ...
 
     async def call(self, members: list[Member], token: RunToken, /) -> Answers:
-        """Call the function once. If it filters `members` with `may_start`, it answers only for the remaining jobs."""
+        """Call the batch function once, and return a result or an error for each job, or the error of the call.
+
+        An implementation may remove jobs from `members` with `may_start`. It then answers only for the remaining jobs.
+        """
         ...
 
 
@@ -92,7 +95,10 @@ def may_start(members: list[Member], caller: Caller) -> bool:
 
 
 class RunningBatch:
-    """A batch, from its first call until every job has an answer. `timed_out` shows whether the worker is stuck."""
+    """A batch that has started, and whose jobs do not all have a result or an error yet.
+
+    `timed_out` tracks the timed-out calls that still run in threads. With too many of them, the worker is stuck.
+    """
 
     def __init__(self, members: list[Member], caller: Caller, timed_out: TimedOutThreads) -> None:
         self._members = members
@@ -159,9 +165,10 @@ class RunningBatch:
             log.warning(message, self._name, size, kind.__name__, one_line(error), exc_info=exc_info)
 
     def _fail_remaining(self, error: BaseException) -> None:
-        """During an outage, fail the remaining jobs without a call, except jobs that the error would kill or stall.
+        """Fail the batch's remaining jobs with `error` without calling the function, because an outage is assumed.
 
-        Which jobs are exempt depends only on the exception class, so one pass per class is enough.
+        Jobs that the error would make dead or stalled are exempt. That depends only on the exception class, so one pass
+        per class is enough.
         """
         if type(error) not in self._outage_errors and not isinstance(error, JobProcessDiedError):
             self._outage_errors.add(type(error))
@@ -170,7 +177,7 @@ class RunningBatch:
                     member.tell(error)
 
     async def _hand_back(self, *, was_halved: bool) -> None:
-        """The worker is stuck, so return the remaining jobs to their queue, without using up an attempt."""
+        """Return the batch's remaining jobs to their queue without using up an attempt, because the worker is stuck."""
         remaining = _unanswered(self._members)
         # If halving the batch has not finished any job, still make a call for one job. Otherwise every worker could get
         # stuck on this batch in turn.

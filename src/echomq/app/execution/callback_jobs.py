@@ -56,7 +56,10 @@ class CallbackFactory:
         self._jobs = mq.names
         self._now_ms = now_ms
         self._forwards = forwards
-        """Whether a callback for another queue is added to its job's queue and then forwarded, as on a server."""
+        """Whether a callback for another queue is first added to its job's queue, and forwarded from there.
+
+        That is needed whenever the jobs are stored on a server.
+        """
 
     def attach(
         self, outcome: Outcome, job: JobFunction[..., Any], queue: str, claimed: Claimed, envelope: Envelope
@@ -152,7 +155,7 @@ class CallbackFactory:
         options.check_callback("its callback", name)
         if mq.send_hooks:
             options = options.with_hook_meta(mq.send_hooks, name, queue, (record,))
-        # One atomic server operation cannot write to two queues.
+        # One atomic server operation cannot write to two queues, so a callback for another queue is forwarded later.
         forwards = self._forwards and options.queue is not None and queue != record.queue
         more = {**options.envelope_fields, "forward": options.stored} if forwards else options.envelope_fields
         write = partial(write_envelope, name) if job is None else partial(encode, job.arguments)

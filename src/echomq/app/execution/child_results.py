@@ -29,12 +29,12 @@ CallArguments: TypeAlias = tuple[tuple[object, ...], dict[str, object]]
 
 
 class ChildResults:
-    """A job call whose arguments still contain placeholders."""
+    """Replaces the placeholders in a flow job's arguments, such as `results()`, with its children's results."""
 
     __slots__ = ("_arguments_json", "_claimed", "_envelope", "_job", "_queue")
 
     def __init__(self, queue: str, claimed: Claimed, job: JobFunction[..., Any], envelope: Envelope) -> None:
-        """Raises `EnvelopeError` if the call cannot fit the function, whatever the children returned."""
+        """Raise `EnvelopeError` if the arguments can't fit the job's function, whatever the children returned."""
         job.arguments.bind_received(*with_blanks(envelope))
         self._queue = queue
         self._claimed = claimed

@@ -18,7 +18,7 @@ _REPEAT_S: Final = 3_600.0
 
 
 class ClaimWarnings:
-    """Logs these warnings for a worker, rate-limited per job function."""
+    """Warns of jobs that were sent without a codec, and of late runs of schedules. Rate-limited per job function."""
 
     def __init__(self) -> None:
         self._without_codec: set[str] = set()

@@ -79,7 +79,10 @@ def resolve_in_thread(
 
 
 def _missing(needs: Needs, values: Values, created: Created, arguments: dict[str, object]) -> Iterator[Dependency]:
-    """Fill `arguments`, yielding each missing dependency for the caller to add to `created`."""
+    """Put each dependency's value into `arguments`.
+
+    A dependency that has no value yet is yielded first, so that the caller can build it and add it to `created`.
+    """
     for name, need in needs.items():
         known = values if need.scope == "worker" else created
         if need.factory not in known:
@@ -90,8 +93,8 @@ def _missing(needs: Needs, values: Values, created: Created, arguments: dict[str
 
 async def _enter_in_thread(manager: Any, stack: AsyncExitStack, side_threads: SideThreads) -> object:
     """Let a task use a blocking context manager, by entering and leaving it in a thread."""
-    # Decides whether the thread or the exit stack exits the manager if the task is cancelled while the thread is
-    # entering it.
+    # The task may be cancelled while the thread is still entering the manager. This future decides who then exits the
+    # manager: the thread or the exit stack.
     handover = Future[None]()
 
     def enter() -> object:

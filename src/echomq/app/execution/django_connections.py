@@ -64,7 +64,8 @@ async def in_task(_: object = None) -> AsyncGenerator[None]:
     context = sync.ThreadSensitiveContext()
     # By default asgiref would reuse the thread of an enclosing view or test, which may be blocked waiting for this
     # coroutine.
-    with suppress(AttributeError):  # undocumented names, which a standalone worker does not need
+    # These asgiref attributes are undocumented, and a standalone worker works without them.
+    with suppress(AttributeError):
         context.token = sync.SyncToAsync.thread_sensitive_context.set(context)
         sync.AsyncToSync.executors.current = None
     with_thread = getattr(sync.SyncToAsync, "context_to_thread_executor", None)
@@ -77,7 +78,7 @@ async def in_task(_: object = None) -> AsyncGenerator[None]:
         finally:
             if lent:
                 await sync.sync_to_async(borrowed.close)()
-            elif with_thread is None or context in with_thread:  # otherwise the job never used a thread
+            elif with_thread is None or context in with_thread:  # close connections only if the job used a thread
                 await sync.sync_to_async(_close)(for_good=True)
 
 
@@ -95,7 +96,8 @@ def on_loop() -> Generator[None]:
         with in_thread(for_good=True):
             yield
     finally:
-        if os.environ.get(_ALLOW_ON_LOOP) == _SET_BY_ECHOMQ:  # otherwise the hook set the variable itself, so keep it
+        # If the hook has changed the variable, keep the hook's value.
+        if os.environ.get(_ALLOW_ON_LOOP) == _SET_BY_ECHOMQ:
             os.environ.pop(_ALLOW_ON_LOOP, None)
 
 
@@ -118,7 +120,10 @@ async def acallers_connections() -> Sequence[Any]:
 
 @contextmanager
 def draining(callers: Sequence[Any], concurrency: int) -> Generator[int]:
-    """Yield a drain's concurrency, which is 1 inside a transaction. If it is 1, jobs use the caller's connections."""
+    """Set up Django's connections for a test's drain, and yield the concurrency that the drain may use.
+
+    Inside a transaction the concurrency is 1. Whenever it is 1, jobs use the caller's connections.
+    """
     if any(connection.in_atomic_block for connection in callers):
         concurrency = 1
     lent = callers if concurrency == 1 else ()
@@ -157,7 +162,8 @@ def _as_if_committed(connection: Any) -> Generator[None]:
         with import_module("django.test").TestCase.captureOnCommitCallbacks(using=connection.alias, execute=True):
             yield
     finally:
-        del connection.run_on_commit[before:]  # otherwise a capture around the drain would run them again
+        # Or else a `captureOnCommitCallbacks` around the drain would run the callbacks again.
+        del connection.run_on_commit[before:]
 
 
 def _close(*, for_good: bool = False) -> None:

@@ -19,7 +19,10 @@ def set_script_prefix() -> None:
 
 
 class DjangoScope:
-    """The context manager around each job. It gives the job exclusive use of an earlier job's cache clients."""
+    """The context manager around each job in a Django app. It sets the script prefix and provides cache clients.
+
+    A job reuses the cache clients of a job that has ended, and no other job uses them meanwhile.
+    """
 
     def __init__(self) -> None:
         self._has_prefix = import_module("django.conf").settings.FORCE_SCRIPT_NAME is not None
@@ -50,7 +53,7 @@ class DjangoScope:
             self._idle.append(clients)
 
     def _clients(self) -> dict[str, Any]:
-        # The public `all()` does not return aliases. If this private attribute is missing, each job creates its own
-        # clients.
+        # Use Django's private `_connections`, because the public `caches.all()` does not return aliases. If the
+        # attribute is missing, each job creates its own cache clients.
         made = getattr(self._caches, "_connections", None)
         return {alias: client for alias in self._caches.settings if (client := getattr(made, alias, None)) is not None}

@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 def framework_layers() -> list[Layer]:
-    """Return the outermost middleware, for the frameworks that are set up at this moment and in this context."""
+    """Return the outermost middleware: layers for Django if it is set up, and for Flask if an app context is active."""
     layers: list[Layer] = []
     if django_connections.is_set_up():
         layers.append(Layer(around=DjangoScope()))
@@ -31,7 +31,10 @@ def framework_layers() -> list[Layer]:
 
 
 def batch_call_layers() -> list[Layer]:
-    """Return the extra middleware for a batch function's call, which its jobs' middleware does not wrap."""
+    """Return the middleware that wraps each call of a batch function: a Sentry scope, if that integration is in use.
+
+    The middleware of the batch's jobs does not wrap the call.
+    """
     sentry: Any = sys.modules.get("echomq.integrations.sentry")
     return [] if sentry is None else [Layer(around=lambda _: sentry.own_scope()[0])]
 

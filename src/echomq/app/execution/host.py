@@ -17,7 +17,10 @@ from echomq.app.processes.process_pool import ProcessPool
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Host:
-    """A dispatcher's settings, and the objects that its host opens and closes. The rest is read from the app."""
+    """The settings and resources with which a worker, a drain, a job process or eager mode runs jobs.
+
+    The host opens and closes the resources. The dispatcher reads all other settings from the app.
+    """
 
     worker: str | None = None
     """The name of the worker that claims the jobs."""
@@ -26,9 +29,9 @@ class Host:
     """The host's own middleware, which runs inside the app's."""
     has_server: bool = True
     is_job_process: bool = False
-    """In a job process, the parent worker handles callbacks, postponing and the timeouts of plain functions."""
+    """Whether this is a job process, whose worker handles callbacks, postponing and plain functions' timeouts."""
 
-    # Where jobs run
+    # The threads, batches and processes in which jobs run
     side_threads: SideThreads
     batch_threads: SideThreads = field(default_factory=lambda: SideThreads(most=10_000, name="echomq batch"))
     """The threads for plain batch functions. In practice the `calls` option and `MAX_TIMED_OUT` limit their number."""
@@ -38,7 +41,7 @@ class Host:
     pool: ProcessPool | None = None
     """The pool of job processes. If None, every job runs in this process."""
 
-    # Whether jobs start
+    # Settings that decide whether a claimed job may start
     unknown_jobs: UnknownJobs
     set_aside: Container[str] = ()
     """In a drain, the names of the jobs that belong to another app of the test."""
@@ -46,6 +49,6 @@ class Host:
     server_ms: QueueClock = host_clock
     """The clock from which a callback's `expires` counts."""
     expiry_ms: QueueClock | None = host_clock
-    """The clock for `expires`. Without it, no job expires."""
+    """The clock against which a job's `expires` is checked. If None, no job expires."""
     hours_ms: QueueClock | None = None
-    """The clock for `during`. Without it, hours are ignored."""
+    """The clock against which a job's hours (`during`) are checked. If None, hours are ignored."""

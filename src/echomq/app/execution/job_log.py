@@ -114,7 +114,7 @@ class JobLog(BatchReporter):
             return
         with log_batch:
             for text, fields in entries:
-                # As `log.log` does, without searching the stack for the caller.
+                # Do what `log.log` does, but skip its search of the stack for the caller.
                 record = log.makeRecord(log.name, level, __file__, 0, "%s", (text,), None, "write")
                 vars(record).update(fields)
                 if not is_done and "traceback" in fields:
@@ -206,7 +206,7 @@ def end_of(active: ActiveJob, verdict: object) -> End | None:
     """Return how a run ended, or None if the outcome and the server's verdict don't determine that."""
     outcome: Outcome | None = active.outcome
     if verdict is RetryReply.DEAD:
-        # A timeout sets the cancel token too, but its outcome is a failure.
+        # A timeout also sets the cancel token's `reason`, but does not end in `Bury`, so it is not a cancellation.
         if isinstance(outcome, Bury) and (active.reason is not None or is_cancellation(outcome.error)):
             return End.CANCELLED
         return End.DEAD

@@ -67,11 +67,11 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
     timeout_ms: int | None
     """The timeout that the job was sent with, or else the job's default."""
     callback_factory: CallbackFactory | None
-    """None if the run's outcome needs no callbacks."""
+    """Builds the job's callbacks. None if the run's outcome needs no callbacks."""
     state: dict[str, object] | None = None
     """`JobContext.state`, created on first use."""
     memo_state: MemoState | None = None
-    """Created at the job's first step, cursor or wait."""
+    """The state of the job's memo, created at the job's first step, cursor or wait."""
     sessions: Sequence[OpenTransaction] = ()
     """The SQLAlchemy sessions among the job's dependencies."""
     call: CallArguments | None = None
@@ -139,7 +139,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         args: tuple[object, ...],
         kwargs: dict[str, object],
     ) -> Outcome:
-        """Call and await `function`, inside its middleware and its timeout. Both of those require a `context`."""
+        """Call and await `function` inside the job's middleware and timeout, which both need `context` to be given."""
         limit, self.call = None, self.call or (args, kwargs)
         if context is not None:
             context.enter(self.timeout_ms)
@@ -217,7 +217,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         self.stop_timer()
         state = self.memo_state
         if state is not None and state.death is not None and type(error) is not Discard:
-            error = Discard(state.death)  # even if the job's cleanup timed out
+            error = Discard(state.death)  # the job stays dead, even if its cleanup then timed out
         if state is not None and type(error) is Suspended and isinstance(state.ending, Outcome):
             return state.ending
         outcome = outcome_of_error(error, self.job, self.claimed, self.envelope)
@@ -251,7 +251,10 @@ class ThreadRun:
         return self._run.timed_out(self._context, timeouts.STILL_IN_THREAD)
 
     def run_in_thread(self, args: tuple[object, ...], kwargs: dict[str, object]) -> object:
-        """Call a plain function. Without middleware, an awaitable that it returns is passed back for the loop."""
+        """Call a plain function in the job's thread.
+
+        If it returns an awaitable and the job has no middleware, return a coroutine for the event loop to await.
+        """
         run, active, middleware = self._run, self._active, self._middleware
         run.start_timer()
         run.call = args, kwargs

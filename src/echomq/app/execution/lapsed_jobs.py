@@ -35,7 +35,10 @@ MAX_ALONE: Final = 3
 """After this many stalls while running alone in a job process, a job is dead."""
 
 _MAX_STALLED: Final = 25
-"""The limit on all stalls. It stops a job that kills workers before they can isolate it, as a huge payload can."""
+"""After this many stalls of any kind, a job is dead.
+
+This stops a job that kills workers before they can isolate it, for example through a huge payload.
+"""
 
 _MIN_WAIT_S: Final = 1.0
 _MAX_WAIT_S: Final = 30.0
@@ -45,7 +48,8 @@ _SPACING_S: Final = 0.1
 def lapse_rules(lease_ms: int) -> LapseRules:
     """Return the rules for a worker's check for expired leases.
 
-    The reprieve is at least a second, because a live worker needs less than that to reconnect to a restarted server.
+    An expired lease is first extended once, by `reprieve_ms`. That is at least a second, because a live worker needs
+    less than that to reconnect to a restarted server.
     """
     return LapseRules(MAX_ALONE, reprieve_ms=min(max(lease_ms // 3, 1_000), 3_000))
 
@@ -78,7 +82,10 @@ class Isolation:
         return bool(self._promotions_in_flight or self._waiting[True] or self._waiting[False])
 
     def postponement(self, queue: str, active: ActiveJob, name: str) -> Later | None:
-        """Give a stalled job a turn, which lasts until it has an outcome, or return an outcome that postpones it."""
+        """Return None if a stalled job may run now, or else an outcome that postpones it.
+
+        A job that may run holds one of the limited turns for stalled jobs until it has an outcome.
+        """
         job = active.job
         alone = job.stalled >= ALONE_FROM and self._max_running_alone > 0
         waiting = self._waiting[alone]
@@ -100,7 +107,7 @@ class Isolation:
         return Later(int(min(max(_MIN_WAIT_S, busy_s / 4, len(waiting) * _SPACING_S), _MAX_WAIT_S) * 1_000))
 
     def call_back(self, conn: AsyncConnector) -> None:
-        """For each free turn, add a call that makes a waiting job pending to the round trip that is being sent."""
+        """Make one postponed job pending for each free turn. The calls join the round trip that is being sent."""
         if not self._running and not self._waiting[True] and not self._waiting[False]:
             return
         for alone, waiting in self._waiting.items():

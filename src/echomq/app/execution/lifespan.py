@@ -32,7 +32,7 @@ from echomq.runtime.error_text import one_line
 log: Final = logging.getLogger("echomq.worker")
 
 CLEANUP_TIMEOUT_S: Final = 2.0
-"""How long to wait for code that cannot be forced to stop."""
+"""How long to wait for user code that cannot be forced to stop, such as a cancelled hook."""
 
 _BuildRequest: TypeAlias = tuple[Dependency, asyncio.Future[BaseException | None]] | None
 """A request to the lifespan's task: a dependency to build and a future for its error, or None to shut down."""
@@ -97,7 +97,8 @@ class Lifespan:
         return bool(self._needs)
 
     async def start(self, hooks: Iterable[tuple[str, Callable[[], object]]]) -> None:
-        """Start everything. If something raises, stop what has started and raise `StartupError`."""
+        """Start the hooks, lifespans and dependencies. If one raises, stop the earlier ones and raise
+        `StartupError`."""
         self._hooks = tuple(hooks)
         self._task, self._context, self._build_requests = None, copy_context(), asyncio.Queue[_BuildRequest]()
         self._provided.clear()
@@ -115,7 +116,7 @@ class Lifespan:
         except asyncio.CancelledError:
             await self._cancel_and_wait(task)
             raise
-        enable_loggers()  # a hook may have set up a framework
+        enable_loggers()  # a hook may have set up a framework, whose logging setup disables other loggers
         if task.done():
             task.result()
 
@@ -173,7 +174,7 @@ class Lifespan:
                 except BaseException as error:
                     _raise_if_cancelled(error)
                     raise _startup_error(f"the dependency {need.name}", error) from error
-            self._find_frameworks()  # in this task, where a hook may have pushed a context
+            self._find_frameworks()  # must run in this task, where a hook may have pushed a Flask app context
             started.set_result(None)
             while (request := await self._build_requests.get()) is not None:
                 need, built = request
@@ -224,7 +225,7 @@ class Lifespan:
             self.values[need.factory] = (await resolve({"it": need}, self.values, inner, None, self.values))["it"]
 
     def _cleanups(self, stack: AsyncExitStack, name: str, *, plain: bool) -> AsyncExitStack:
-        """Return a stack that closes with `stack`, and whose errors are only logged."""
+        """Return a nested exit stack that is closed when `stack` is. Its errors are logged instead of raised."""
         inner = AsyncExitStack()
 
         async def close() -> None:

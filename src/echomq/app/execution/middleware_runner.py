@@ -28,7 +28,10 @@ log: Final = logging.getLogger("echomq.worker")
 
 
 class MiddlewareRunner:
-    """Wraps one run. Coroutine jobs use the async methods, and plain jobs use the `_in_thread` ones."""
+    """Runs the middleware around one run of a job.
+
+    Coroutine jobs use the async methods, and plain jobs use the `_in_thread` methods.
+    """
 
     __slots__ = ("_entered", "_forks", "_job", "_layers", "_loop", "_needs", "_side_threads", "_values")
 
@@ -97,7 +100,8 @@ class MiddlewareRunner:
                 try:
                     await (hook(self._job, given) if on_loop else self._hook_in_side_thread(hook, given))
                 except asyncio.CancelledError:
-                    # The grace period is over, or a cancel request came late. Either way, the outcome stands.
+                    # The worker's grace period is over, or a cancel request arrived after the function ended. Either
+                    # way, the job's outcome does not change.
                     log.warning("%s: the hooks after the job are cut short", self._job.id)
                     cut_short = True
                 except BaseException as other:  # noqa: BLE001  (whatever a hook raises, the verdict stays)

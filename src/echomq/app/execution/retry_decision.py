@@ -51,7 +51,7 @@ def _requested_outcome(error: BaseException) -> Outcome | None:
     if isinstance(error, Snooze):
         return Later(error.delay_ms)
     if isinstance(error, Discard):
-        return _buried(f"discarded: {error.reason}", error)
+        return _dead_outcome(f"discarded: {error.reason}", error)
     if isinstance(error, Cancelled | JobCancelledError):
         return _cancelled(error)
     return None
@@ -63,10 +63,10 @@ def _cancelled(error: Exception) -> Outcome:
         # The lease was lost; this is not a cancel request. The server will reject this outcome, and the job's new owner
         # settles it.
         return RELEASED
-    return _buried(as_cancellation(str(error)), error)
+    return _dead_outcome(as_cancellation(str(error)), error)
 
 
-def _buried(reason: str, error: Exception) -> Bury:
+def _dead_outcome(reason: str, error: Exception) -> Bury:
     """Return the outcome of a job that ended itself. It has a traceback only if `error` was raised `from` a cause."""
     return Bury(reason if error.__cause__ is None else with_traceback(reason, error), error_class=class_path(error))
 

@@ -19,7 +19,10 @@ from echomq.runtime.cancellation import RunToken
 
 
 def unless_cancelled(work: Awaitable[Any], token: RunToken | None) -> Awaitable[Any]:
-    """Return `work`, or raise if the run was cancelled while its thread ran and there was no task to interrupt."""
+    """Return `work`, or raise `Cancelled` if the run was cancelled while the job's thread was running.
+
+    At that time there was no task that the cancellation could interrupt.
+    """
     if token is not None and token.reason is not None:
         if inspect.iscoroutine(work):
             work.close()

@@ -117,7 +117,7 @@ class RunRecorder:
         if not self._counts:
             return
         job, tally = None, _NO_TALLY
-        for active in done:  # the hot path
+        for active in done:  # this loop runs for every completed job, so keep it fast
             run: Run | None = active.run  # type: ignore[assignment]  # a cast would cost a call per job
             if run is None:
                 continue

@@ -86,7 +86,7 @@ def start_on_loop(loop: asyncio.AbstractEventLoop, work: Awaitable[T]) -> Future
         except BaseException as error:  # noqa: BLE001  (also SystemExit and CancelledError: the thread raises them)
             future.set_exception(error)
 
-    # The callback matters only if the task is cancelled before its first step.
+    # If the task is cancelled before it starts, `run` never resolves `future`, so the done callback cancels it.
     asyncio.run_coroutine_threadsafe(run(), loop).add_done_callback(lambda _: future.cancel())
     return future
 

@@ -63,16 +63,17 @@ class StartRules:
         return REFUNDED if lane_pauses.has_pause_since(run.queue, lane, token.asked_at) else None
 
     def check_turn(self, run: Run, token: CancelToken | None) -> Outcome | None:
-        """Give a stalled job a turn, or refuse it if none is free."""
+        """Return None if a stalled job may run now, or an outcome that postpones it if too many stalled jobs run."""
         if self._host.isolation is None or not isinstance(token, ActiveJob):
             return None
         return self._host.isolation.postponement(run.queue, token, run.job.name)
 
     def check_again(self, run: Run, token: CancelToken | None, *, was_called: bool) -> Outcome | None:
-        """Refuse a job that expired, left its hours, lost its lease or had its lane paused while waiting for a batch.
+        """Repeat the checks after a job has waited for its batch. Return an outcome if the job may no longer start.
 
-        A job that `was_called` has already started, so a pause doesn't stop it from being retried in half a batch.
-        Otherwise its failures would never be counted.
+        The job may have expired, left its hours, lost its lease or had its lane paused. A job that `was_called` has
+        already started, so a pause doesn't stop it from being retried in half a batch. Otherwise its failures would
+        never be counted.
         """
         if isinstance(token, ActiveJob) and token.lease_ends <= monotonic():
             return not_begun(token)
@@ -119,7 +120,10 @@ class StartRules:
     def postpone(
         self, queue: str, claimed: Claimed, why: str, *, name: str = "", level: int = logging.WARNING
     ) -> Refusal:
-        """Leave a job to other workers, or mark it dead if it has waited too long. The keywords are for logging."""
+        """Postpone a job so that another worker can run it, or mark it dead if it has waited too long.
+
+        `name` and `level` are used only for logging.
+        """
         unknown_jobs = self._host.unknown_jobs
 
         def decide(last_run: int) -> Outcome:

@@ -29,8 +29,8 @@ STILL_IN_THREAD: Final = "its function still runs in its thread, which nothing c
 class Limit:
     """Like `asyncio.timeout`, but it reads the timeout from a job's context, where the job may extend it.
 
-    If the task ignores the cancellation, the job `active` is abandoned with the outcome that `late` returns. If
-    `active` is None, as in a test's eager mode, no runner awaits the task.
+    If the task ignores the cancellation, the worker abandons the job `active`, with the outcome that `late` returns.
+    Nothing is abandoned if `active` is None, as in a test's eager mode, because no runner awaits the task then.
     """
 
     __slots__ = (
@@ -78,12 +78,12 @@ class Limit:
         self.expired = True
         self._context.leave(outlasted=True)
         self._task.cancel()
-        # Measure the time to unwind from now, because a blocked loop may have delayed the cancellation.
+        # Give the task `UNWIND_S` to end, counted from now, because a blocked loop may have delayed the cancellation.
         self._deadlines.watch(self, self._task.get_loop().time() + UNWIND_S, self._abandon)
 
     def _abandon(self) -> None:
         if self._runner and self._late and self._active and self._active.outcome is None:
-            current.set(self._active)  # `late` may call a user's retry policy
+            current.set(self._active)  # `_late` may call a user's retry policy, which may need the current job
             outcome = self._late(self._context, "its coroutine was cancelled and still runs")
             self._runner.abandon(self._active, outcome, "timeout")
 

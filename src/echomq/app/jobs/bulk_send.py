@@ -18,7 +18,7 @@ from echomq.protocol.verbs.admission import Admitted
 R = TypeVar("R")
 
 YIELD_EVERY: Final = 200
-"""Jobs to prepare before yielding to the event loop."""
+"""The number of jobs to prepare before yielding to the event loop."""
 _MAX_FLOWS_PER_BATCH: Final = 100
 
 

@@ -13,14 +13,17 @@ from typing import Any, Final, TypeVar, cast
 F = TypeVar("F", bound=Callable[..., object])
 
 is_cleaning_up: Final = ContextVar("echomq_is_cleaning_up", default=False)
-"""Whether the current call was made in an `except` block, or in a `finally` block that an exception passes through.
+"""Whether the job called `step` or a similar method while an exception was being handled, in `except` or `finally`.
 
-It is recorded at call time, because the coroutine may start in another task, where no exception is being handled.
+This is recorded at call time, because the coroutine may start in another task, where no exception is being handled.
 """
 
 
 def checked(usage: str) -> Callable[[F], F]:
-    """Add these checks to a method of an object with `_mq` and `_memo()`. `usage` is an example of a correct call."""
+    """Decorate a method such as `step`, to catch wrong arguments, a missing `await` and a call that blocks the loop.
+
+    The method's object must have `_mq` and `_memo()`. `usage` is an example of a correct call, for the error message.
+    """
 
     def decorate(method: F) -> F:
         is_async = inspect.iscoroutinefunction(method)

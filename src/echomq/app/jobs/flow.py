@@ -197,7 +197,10 @@ def chain(first: Link, /, *steps: Link) -> Flow[Any] | Group[Any]:
 
 
 def _link_step(before: tuple[Flow[Any], ...], members: tuple[Flow[Any], ...]) -> tuple[Flow[Any], ...]:
-    """Return a chain's next step, with the jobs that have no children made to wait for the previous step, `before`."""
+    """Attach the next step of a chain (`members`) to the previous step (`before`), and return the attached members.
+
+    Every job in `members` that has no children is made to wait for `before`.
+    """
     starting = [node for member in members for node in member.nodes() if not node.children and not shared_by(node)]
     if not members or any(node._is_empty for node in starting):  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
         raise InvalidInputError(

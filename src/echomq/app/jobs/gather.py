@@ -43,7 +43,10 @@ from echomq.runtime.outcomes import Later
 _log: Final = logging.getLogger("echomq.worker")
 
 _RECHECK_MS: Final = 900_000
-"""How often a gathering job rechecks its children. An older client records a child's end but does not wake the job."""
+"""How often a job that waits in `gather` rechecks its children.
+
+This is needed because an older client records that a child has ended, but does not wake the job.
+"""
 _SERVER_FULL_RETRY_MS: Final = 5_000
 _MAX_PART_JOBS: Final = 100
 _MAX_PART_BYTES: Final = 256 * 1024
@@ -55,7 +58,7 @@ class Gather:
     def __init__(self, memo: Memo, entry: str, calls: Iterable[CallOrFlow[Any]]) -> None:
         self._memo, self._entry = memo, entry
         if memo.mq.backend.eager is not None:
-            memo.suspend(entry, 0)  # which eager mode refuses
+            memo.suspend(entry, 0)  # eager mode can't suspend a job, so this raises
         if not isinstance(calls, Iterable):
             memo.die(f"{words(entry)} takes a list of calls such as [send.s(...)], not {calls!r:.200}")
         self._calls: list[Flow[Any]] = []
@@ -65,9 +68,12 @@ class Gather:
             except InvalidInputError as error:
                 memo.die(f"{words(entry)}: {error}")
         self._children: dict[str, Flow[Any]] = {}
-        """The calls by id."""
+        """The gathered calls, keyed by the id of the child job."""
         self._numbered: dict[str, Send] = {}
-        """Each child's `Send` by id, if this run minted ids for all jobs of their flows to keep a lane's order."""
+        """Each child's `Send`, keyed by the child's id.
+
+        It is filled only if this run created the ids for all jobs of the children's flows, to keep a lane's order.
+        """
 
     def _checked(self, call: CallOrFlow[Any]) -> Flow[Any]:
         if len(self._calls) == MAX_GATHERED:
@@ -83,7 +89,7 @@ class Gather:
         return root
 
     def results(self) -> Plan[list[Any]]:
-        """Return the children's results in order, or end the run."""
+        """Return the children's results in order. If a child has not ended yet, suspend the job instead."""
         memo, entry, count = self._memo, self._entry, len(self._calls)
         minted = None
         if (recorded := memo.entries.get(entry)) is None:
@@ -130,7 +136,10 @@ class Gather:
 
     @property
     def _calls_form(self) -> MemoValue:
-        """The stored form of the fingerprints. It uses the app's codec, as they could reveal short arguments."""
+        """The encoder and decoder for the calls' fingerprints.
+
+        It applies the app's codec, because a fingerprint could reveal short arguments.
+        """
         return MemoValue(f"the calls of {words(self._entry)}", list[str], self._memo.mq.codecs, sys.maxsize)
 
     def _fingerprints(self) -> list[str]:
@@ -245,7 +254,8 @@ class Gather:
                 self._memo.die(f"child {child} failed: {status.error}")
             if status.state is State.ABSENT and status.result is None:
                 gone.append(child)
-        # An absent child was deleted, unless its parent notice is in transit or has just arrived.
+        # A child that is missing from the server was deleted, unless it has ended and its parent notice is in transit
+        # or has just arrived.
         reporting = yield from flows.live_children(self._as_parent(gone))
         for child, reason in (
             yield from self._read("failed", [child for child in gone if child not in reporting])

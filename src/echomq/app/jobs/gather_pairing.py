@@ -19,7 +19,7 @@ from echomq.app.payload.encoding import decode, decode_body
 
 _FIRST_PART_CHARS: Final = 12
 _OTHER_PART_CHARS: Final = 4
-"""The length in characters of a fingerprint's first part, and of each of the other two parts."""
+"""The length in characters of a fingerprint's second part, and of its third part."""
 _MAX_SORT_DEPTH: Final = 32
 """The maximum nesting depth at which lists in an argument are sorted."""
 
@@ -70,7 +70,7 @@ def _digest(data: bytes, characters: int) -> str:
 
 
 def _unordered(value: object, levels: int = _MAX_SORT_DEPTH) -> bytes:
-    """Like JSON, but with sorted lists: a set is sent as a list, in an order that differs from process to process."""
+    """Encode a value as JSON with its lists sorted, since a set is sent as a list whose order differs by process."""
     if levels and isinstance(value, list):
         return b"[%b]" % b",".join(sorted([_unordered(item, levels - 1) for item in cast("list[object]", value)]))
     if levels and isinstance(value, dict):

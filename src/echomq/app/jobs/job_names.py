@@ -25,11 +25,11 @@ def check_module(name: str) -> str:
 
 
 def job_name(function: Callable[..., object]) -> str:
-    """`module.function`, with the module's name as a worker would import it."""
+    """Return a job's default name: `module.function`, with the module named as a worker would import it."""
     module = str(getattr(function, "__module__", None) or "__main__")
     if module in _SCRIPT:
         module = script_module(sys.modules.get(module)) or "__main__"
-    # The qualified name keeps nested functions apart.
+    # Use `__qualname__`, so that nested functions with the same name get different job names.
     return f"{module}.{getattr(function, '__qualname__', '')}"
 
 
@@ -45,10 +45,10 @@ def names_by_path(function: Callable[..., object]) -> list[str]:
 
 
 def script_module(main: ModuleType | None) -> str | None:
-    """Return the main script's import name: relative to `sys.path`, else to the current folder, else its stem.
+    """Return the module name under which a worker would import the main script.
 
-    `python -m pkg.tasks` provides the name. For `python pkg/tasks.py`, the script's own folder on `sys.path` is
-    ignored.
+    `python -m pkg.tasks` provides the name. For `python pkg/tasks.py`, it is the script's path relative to a folder on
+    `sys.path` other than the script's own, or else relative to the current folder, or else the file's stem.
     """
     spec = getattr(main, "__spec__", None)
     if spec is not None:

@@ -79,10 +79,13 @@ class Memo:
 
     @property
     def _token(self) -> int:
-        """The current token. It changes if the lease expires and this worker claims the job again during the run."""
+        """The token of the job's current claim.
+
+        It changes if the lease expires and this worker claims the job again during the run.
+        """
         return (self._claimed if self._active is None else self._active.job).attempts
 
-    # Ending the run
+    # Methods that end the run, or check whether it may continue
 
     def end(self, ending: Outcome | Exception) -> NoReturn:
         """End the run by raising `Suspended`.
@@ -112,7 +115,8 @@ class Memo:
         state = self._state
         state.notice_dropped_calls()
         if state.death is not None and not is_cleaning_up.get():
-            # Other tasks and threads may continue, because the job may have started them to clean up.
+            # Stop only the job's own task and the task or thread that called `die`. Other tasks and threads may
+            # continue, because the job may have started them to clean up.
             own_task = None if self._active is None else self._active.task
             if _task_or_thread() in (state.died_in, id(own_task)):
                 raise Suspended
@@ -162,7 +166,7 @@ class Memo:
         if self._state.ending is not None:
             raise Suspended
 
-    # Transactions
+    # The job's database transactions
 
     def open_transactions(self) -> list[Transaction]:
         """Return the job's own database transactions that are open around the caller."""
@@ -174,10 +178,10 @@ class Memo:
                 blocks.append(found)
         return blocks
 
-    # Names
+    # Methods that reserve the names of steps, cursors and waits
 
     def take(self, kind: str, name: str) -> str:
-        """Reserve a name for this run, and return its entry."""
+        """Reserve the name of a step, cursor or wait for this run. Return its memo entry, such as `step:charge`."""
         self._check_may_begin()
         self._check_not_ended()
         try:
@@ -193,7 +197,10 @@ class Memo:
         return entry
 
     def check_room(self, entry: str, what: str | None = None) -> None:
-        """Count an entry towards the limit on names before it is used. A dead job's cleanup may exceed the limit."""
+        """Count an entry towards `MAX_MEMO_NAMES` before it is used, and mark the job dead if it is over the limit.
+
+        The cleanup steps of a job that is already dead may exceed the limit.
+        """
         names = self._state.names
         if entry in names or len(names) < MAX_MEMO_NAMES:
             names.add(entry)
@@ -203,7 +210,7 @@ class Memo:
                 "and wait between the rounds with raise Snooze(...)"
             )
 
-    # Steps
+    # Methods for steps
 
     @contextmanager
     def open_step(self, name: str, function: object) -> Generator[str]:
@@ -226,9 +233,8 @@ class Memo:
             state.note_failed_step(entry, error)
             raise
         finally:
-            _enclosing_steps.set(
-                outside
-            )  # `reset` would raise for an abandoned coroutine, which ends in another context
+            # Don't use `reset`, which would raise for an abandoned coroutine, since that ends in another context.
+            _enclosing_steps.set(outside)
             state.open.pop(entry, None)
             state.running.pop(entry, None)
 
@@ -250,10 +256,13 @@ class Memo:
         self._state.running[entry] = self._state.age_ms
         return True
 
-    # Waits
+    # Methods for waits: `sleep`, `receive` and `gather`
 
     def check_is_alone(self, entry: str) -> None:
-        """Mark the job dead if it waits inside or alongside a step or task, which the wait would cut off."""
+        """Mark the job dead if it waits while a step is open, or in a task other than its own.
+
+        A wait ends the run, which would cut off that step or the job's other tasks.
+        """
         task = None if self._active is None else self._active.task
         if self._state.death is not None:
             self.die(self._state.death)  # a dead job can't wait
@@ -303,7 +312,7 @@ class Memo:
             delay_ms = max(0, at_ms - self.mq.backend.server_clock.now_ms())
         self.end(Waiting(delay_ms, entry=entry, at_ms=at_ms))
 
-    # Values
+    # Methods that encode and decode the values of entries
 
     def form(self, entry: str, annotation: Any) -> StepValue:
         """Return the encoder and decoder for an entry's value."""
@@ -321,13 +330,17 @@ class Memo:
             self.die(str(error))  # a retry would only repeat the work
 
     def restored(self, entry: str, form: MemoValue) -> Any:
-        """Decode an entry's value. On a type mismatch only the attempt fails, as the next worker's code may differ."""
+        """Decode an entry's value.
+
+        If the value has the wrong type, the attempt fails but the job is not dead, as the next worker's code may
+        differ.
+        """
         try:
             return form.restored(self.entries[entry])
         except SerializationError as error:
             self.end(SerializationError(str(error)))
 
-    # Plans
+    # Plans that read and write the memo on the server, and the methods that run them
 
     def load(self) -> Plan[None]:
         """Read the memo, unless this run has done so already."""
@@ -343,7 +356,7 @@ class Memo:
             state.token = token
 
     def ask(self, entry: str | None = None) -> Plan[None]:
-        """Refresh the run's `standing` from the server, unless it is recent or `entry` is recorded."""
+        """Ask the server for the run's status (`standing`), unless the last answer is recent or `entry` is recorded."""
         if self.must_ask(entry):
             asked_at = time.monotonic()
             self._note_standing((yield memo.check(self.queue, self.id, self._token)), asked_at)
@@ -381,7 +394,7 @@ class Memo:
         """Record a step's value, and return it as later runs will decode it."""
         data, restored = self.stored(form, value)
         if entry not in self._state.names:
-            return restored  # see `check_room`
+            return restored  # a dead job's cleanup step that is over the limit on names isn't recorded
         recorded = yield from self.write(entry, data)
         for transaction in self.open_transactions():
             transaction.listeners[self.id, entry] = partial(_warn_if_rolled_back, self.id, entry)

@@ -51,13 +51,17 @@ class MemoState:
         self._began = began
         self.entries: dict[str, bytes] = {}
         self.ending: Outcome | Exception | None = None
-        """Once set, this determines how the run ends, even if the job catches the exception. No further step runs."""
+        """The outcome or error that ends the run, even if the job catches the exception. No step runs once it is
+        set."""
         self.death: str | None = None
-        """The reason if the job is dead, even if it catches `Discard`. Overrides `ending`; cleanup steps still run."""
+        """Why the job is dead, or None. The job stays dead even if it catches `Discard`.
+
+        This overrides `ending`, and cleanup steps still run.
+        """
         self.died_in: int | None = None
         """The id of the task or thread in which `Memo.die` was called."""
         self.token: int | None = None
-        """The token that the memo was loaded under. None until it is loaded."""
+        """The token of the claim under which the memo was loaded. None until the memo is loaded."""
         self.standing = memo.Standing(0, False, "")
         self.asked_at = 0.0
         """When the request that returned `standing` was sent, in monotonic seconds."""
@@ -80,7 +84,10 @@ class MemoState:
         self.timeouts: dict[str, int] = {}
         """How many of this run's waits for each signal have returned None."""
         self.eager_transactions = set[Transaction]()
-        """The job's atomic blocks in eager mode, where they may be nested in the caller's and so never commit."""
+        """The Django atomic blocks that the job has opened in eager mode.
+
+        They may be nested in an atomic block of the job's caller, and so never commit.
+        """
         self.loading = threading.Lock()
         self.aloading = asyncio.Lock()
         self._failure: object = None
@@ -94,7 +101,7 @@ class MemoState:
         return round((time.perf_counter() - self._began) * 1_000)
 
     def step_so_far(self, entry: str) -> FailedStep:
-        """Describe an open step as if it failed now."""
+        """Return the `FailedStep` that an unfinished step would have if it failed now."""
         now_ms = self.age_ms
         after_ms = self.running.get(entry, now_ms)
         return FailedStep(entry.partition(":")[2], after_ms, now_ms - after_ms)
@@ -105,7 +112,7 @@ class MemoState:
         if keys := _trace_keys(error)[1:]:  # skip the frame of `Memo.open_step`, which `contextmanager` removes
             self._step_by_trace[keys[0]] = entry
 
-    # A forgotten `await`
+    # Methods that detect a forgotten `await`
 
     def expect_await(self, call: _Call) -> None:
         """Report a missing `await` if the job never starts this coroutine."""
@@ -127,7 +134,10 @@ class MemoState:
                     self._kept_calls.append((kept, subject))
 
     def _is_unawaited(self, coroutine: CoroutineType[Any, Any, object], subject: object) -> bool:
-        """Whether the coroutine never started. A recorded step is exempt: it may be an argument of a skipped step."""
+        """Whether the job never started this coroutine.
+
+        An `astep` that is already recorded is exempt, because it may have been the argument of a step that was skipped.
+        """
         return is_unstarted(coroutine) and not (coroutine.__name__ == "astep" and f"step:{subject}" in self.entries)
 
     def _report_missing_await(self, method: str, subject: object, *, has_returned: bool) -> None:
@@ -148,10 +158,10 @@ class MemoState:
             else:
                 self.ending = InvalidInputError(message)
 
-    # The end of the job's function
+    # Methods for when the job's function has returned or raised
 
     def check_return(self) -> None:
-        """Raise if the run must not succeed, although its function has returned."""
+        """Raise if the run must not succeed although its function has returned, as after a forgotten `await`."""
         for coroutine, subject in (*self._kept_calls, *self._new_calls):
             if self._is_unawaited(coroutine, subject):
                 self._report_missing_await(coroutine.__name__, subject, has_returned=True)
@@ -204,7 +214,7 @@ class MemoState:
         """Whether any open step can still finish. A step on a stopped event loop never will."""
         return any(task is None or task.get_loop().is_running() for task in tuple(self.open.values()))
 
-    # The end of the run
+    # Methods that determine how the run ended
 
     def real_error(self, raised: BaseException) -> BaseException:
         """Return the exception that the run ends with, given the one that its function raised."""

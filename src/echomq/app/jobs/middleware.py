@@ -5,7 +5,8 @@ hooks on the worker's loop. A hook of the same kind as the job runs in the job's
 waits for it. Context variables set by a hook are visible to the job and to later hooks.
 
 Once a middleware's `before` has returned, exactly one of its `after` and `error` is called, unless the process dies or
-the worker cannot wait any longer. Neither can change the job's outcome. Its `around` or `aaround` encloses the three.
+the worker cannot wait any longer. Neither can change the job's outcome. A middleware's `around` or `aaround` encloses
+all three of these hooks.
 """
 
 from __future__ import annotations
@@ -151,7 +152,7 @@ class HookMethods:
     def __init__(self, middleware: Iterable[object] = ()) -> None:
         self.middleware_stack = MiddlewareStack(middleware, weakref.proxy(self))
         self.lifespan_hooks: list[tuple[str, Callable[[], object]]] = []
-        """(kind, function) in registration order. The kind is `startup`, `shutdown` or `lifespan`."""
+        """The hooks as (kind, function), in registration order. The kind is `startup`, `shutdown` or `lifespan`."""
 
     def middleware(self, layer: M) -> M:
         """Register an innermost middleware: any object with some of `Middleware`'s methods, or a class to instantiate.

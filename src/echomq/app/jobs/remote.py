@@ -18,7 +18,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 _UNKNOWN_TTL_MS: Final = 1
-"""A placeholder, because a remote job's workers decide how long its result is kept.
+"""The `result_ttl` of a remote job. It is a placeholder, because the other program decides the real value.
 
 It is above zero so that a handle looks for a result, but too short for a repeated send to rely on one.
 """
@@ -31,7 +31,7 @@ class RemoteJob(JobFunction[P, R]):
 
     def __call__(self, /, *_args: NoReturn, **_kwargs: NoReturn) -> NoReturn:
         """Raise `InvalidInputError`: there is no code to call."""
-        raise _no_code(self.name)
+        raise _no_code_error(self.name)
 
 
 class UntypedRemoteJob(JobFunction[..., Any]):
@@ -56,7 +56,7 @@ class UntypedRemoteJob(JobFunction[..., Any]):
     def __call__(self, /, *args: Any, **kwargs: Any) -> RemoteJob[..., Any]:
         """Return the job typed with the parameters and return type of `stub`. The stub never runs."""
         if kwargs or len(args) != 1 or not callable(args[0]):  # a callable can't be a job argument, so it is a stub
-            raise _no_code(self.name)
+            raise _no_code_error(self.name)
         check_function(args[0])
         check_lane_by(self.name, args[0], self.defaults.sends.lane_by)
         job = RemoteJob[..., Any](self.mq, args[0], self.defaults)
@@ -76,5 +76,5 @@ def _any_call(*args: Any, **kwargs: Any) -> Any:
     """A job whose code is in another program."""
 
 
-def _no_code(name: str) -> InvalidInputError:
+def _no_code_error(name: str) -> InvalidInputError:
     return InvalidInputError(f"job {name!r} is remote, so there is no code to call here: send it with enqueue(...)")

@@ -80,7 +80,9 @@ class Resumable:
                 close_unused(function, given)
                 return cast("T", memo.restored(entry, form))
             value: object = function(*args, **kwargs)
-            if inspect.isawaitable(value):  # a plain function has done its work; failing would repeat it
+            # A plain function is accepted too: it has already done its work, and failing the job would repeat that
+            # work.
+            if inspect.isawaitable(value):
                 value = await value
             return cast("T", await memo.arun(memo.keep, entry, form, value))
 
@@ -173,7 +175,7 @@ def _take_wait(memo: Memo, kind: str, name: str) -> str:
 async def _atake_wait(memo: Memo, kind: str, name: str) -> str:
     entry = memo.take(kind, name)
     await memo.arun(memo.load)
-    await asyncio.sleep(0)  # let newly created tasks open their steps before the check
+    await asyncio.sleep(0)  # let newly created tasks start their steps, so that `check_is_alone` sees them
     memo.check_is_alone(entry)
     return entry
 

@@ -36,7 +36,7 @@ def output_of(function: Callable[..., object]) -> Output:
 
 
 class Output:
-    """Collects the items of a direct call. Add them inside `with` or `async with`."""
+    """Collects the items of a generator job that is called directly. Add the items inside `with` or `async with`."""
 
     def __init__(self) -> None:
         self.items: list[object] = []
@@ -94,7 +94,7 @@ class _RunOutput(Output):
         self._writer.items.append(data)
 
     def _stored(self, item: object) -> tuple[bytes, list[object]]:
-        """Return `[item]` both encoded and as a copy."""
+        """Return the one-item list `[item]` in two forms: encoded as bytes, and as an independent copy."""
         if self._yields_text and type(item) is str:  # fast path for text, such as an LLM's tokens
             with suppress(UnicodeError):
                 return encode_value([item]), [item]

@@ -18,7 +18,10 @@ from sqlalchemy.orm import Session, SessionTransaction, scoped_session
 from echomq.app.jobs.transactions import OpenTransaction, Transaction, end_transactions
 
 await_in_greenlet: Final[Callable[[Awaitable[Any]], Any]] = getattr(util, "await_", None) or util.await_only
-"""Lets SQLAlchemy's blocking code, run for an async session, wait for a coroutine. It was renamed in 2.1."""
+"""SQLAlchemy's function for awaiting a coroutine from the blocking code that it runs for an async session.
+
+SQLAlchemy 2.1 renamed it.
+"""
 
 _WRITE: Final = re.compile(
     r"(?:\s|--[^\n]*|/\*.*?\*/)*+(?:WITH\b.*?\b)?"
@@ -39,7 +42,7 @@ def watch(value: object) -> OpenTransaction | None:
 
 
 def _watch(session: Session, wait_for: Callable[[Awaitable[Any]], object] | None) -> OpenTransaction:
-    if __name__ not in session.info:  # a session may serve many jobs
+    if __name__ not in session.info:  # a session may serve many jobs, but needs only one tracker
         session.info[__name__] = _WriteTracker(session, wait_for)
     return partial(session.info[__name__].open_transaction, session)
 
@@ -51,11 +54,15 @@ class _WriteTracker:
         self._wait_for = wait_for
         self._has_written = self._has_committed = False
         self._by_scope: dict[SessionTransaction, list[Transaction]] = {}
-        """For the transaction and each open savepoint: its own `Transaction`, then those of its released savepoints."""
+        """Maps the session's transaction and each open savepoint to a list of `Transaction` objects.
+
+        The list has the key's own `Transaction` first, then those of the savepoints that were released inside it.
+        """
         event.listen(session, "after_begin", self._on_begin)
         event.listen(session, "after_commit", self._on_commit)
         event.listen(session, "after_transaction_end", self._on_transaction_end)
-        # The dependency may have run a statement already, such as SET LOCAL. No public call lists the connections.
+        # The dependency may have run a statement already, such as SET LOCAL, so also watch the connections that are
+        # already open. SQLAlchemy has no public way to list them.
         for connection, *_ in getattr(session.get_transaction(), "_connections", {}).values():
             self._on_begin(session, None, connection)
 

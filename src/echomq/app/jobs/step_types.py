@@ -22,7 +22,10 @@ _RUNNERS: Final = {
     "anyio": ("run_sync",),
     "starlette": ("run_in_threadpool",),
 }
-"""By package, the functions that only run the function or coroutine which they are given, and return its value."""
+"""Functions such as `asyncio.to_thread`, which only run another function or coroutine and return its value.
+
+The keys are package names.
+"""
 
 _return_types = WeakKeyDictionary[FunctionType, Any]()
 """A cache of return types, since resolving an annotation is a tenth of a step's cost.
@@ -85,7 +88,7 @@ def _returned_by_coroutine(coroutine: Any) -> Any:
     owner = given.get("self")
     if callable(owner) and (coroutine.cr_code.co_name == "__call__" or step_mocks.is_mock(owner)):
         return returned_by(owner)  # such as the wrapper that `sync_to_async` returns
-    # A coroutine refers to its function, but has no attribute for it.
+    # A coroutine refers to its function but has no attribute for it, so find the function through `gc`.
     functions = (referent for referent in gc.get_referents(coroutine) if type(referent) is FunctionType)
     function = next((candidate for candidate in functions if candidate.__code__ is coroutine.cr_code), None)
     return Any if function is None else returned_by(function, given.values())

@@ -30,11 +30,11 @@ from echomq.app.payload.signature import Parameter
 from echomq.protocol.verbs.memo import split_type, with_type
 
 _NAMES: Final[dict[type, str]] = {kind: kind.__name__ for kind in (UUID, datetime, date, time, timedelta, Decimal)}
-_HANDLE: Final = "Job"
-_MEMBER: Final = "|"
+_HANDLE_TYPE_NAME: Final = "Job"
+_MEMBER_PREFIX: Final = "|"
 """The prefix of a stored type name that identifies a member of a union."""
 _TYPES: Final[dict[str, Any]] = {name: kind for kind, name in _NAMES.items()} | {
-    _HANDLE: tuple[str, str, str, bool, bool]
+    _HANDLE_TYPE_NAME: tuple[str, str, str, bool, bool]
 }
 
 
@@ -72,7 +72,7 @@ class StepValue(MemoValue):
         kind: type = type(value)
         name = _NAMES.get(kind)
         if kind is Job and (job := cast("Job[object]", value)).mq is self._mq:
-            name, value = _HANDLE, (job.id, job.name, job.queue, job.duplicate, job.keeps_result)
+            name, value = _HANDLE_TYPE_NAME, (job.id, job.name, job.queue, job.duplicate, job.keeps_result)
         elif (named := _framework_type(kind)) is not None:
             name, value = named.name, named.write(value)
         elif step_mocks.is_mock(value):
@@ -89,19 +89,20 @@ class StepValue(MemoValue):
             return super().restored(data)
         if name == step_mocks.TYPE_NAME:
             return step_mocks.restored_mock(self._annotation)
-        if name.startswith(_MEMBER):
+        if name.startswith(_MEMBER_PREFIX):
             return self._member_named(name).restored(rest)
         value = self._form_of(name).restored(rest)
-        if name != _HANDLE:
+        if name != _HANDLE_TYPE_NAME:
             return next((named.read(value) for named in FRAMEWORK_TYPES if named.name == name), value)
         job_id, job_name, queue, duplicate, keeps_result = value
         return cast("object", Job(job_id, job_name, queue, duplicate, self._mq, keeps_result))
 
     def _stored_as_member(self, value: object) -> tuple[bytes, Any]:
-        """Store a value of a union whose members JSON cannot tell apart, with the name of the member that fits."""
+        """Store the value of a union type together with the name of its member type, if JSON alone would lose the
+        type."""
         with suppress(SerializationError):
             data, restored = super().stored(value)
-            if repr(restored) == repr(value):  # plain JSON needs no name
+            if repr(restored) == repr(value):  # the value survives as plain JSON, so no type name is needed
                 return data, restored
         for name, member in self._members().items():
             try:
@@ -115,7 +116,7 @@ class StepValue(MemoValue):
         return super().stored(value)
 
     def _members(self) -> dict[str, Any]:
-        return {_MEMBER + _short_name(member): member for member in members_of(self._annotation)}
+        return {_MEMBER_PREFIX + _short_name(member): member for member in members_of(self._annotation)}
 
     def _member_named(self, name: str) -> MemoValue:
         member = self._members().get(name)

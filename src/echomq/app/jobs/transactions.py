@@ -20,9 +20,9 @@ class Transaction:
         self.committed: bool | None = None
         """Whether the transaction committed, or None while it is open."""
         self.listeners: dict[Hashable, Callable[[Transaction], None]] = {}
-        """Called when the transaction ends. They must not raise, since the database library calls them."""
+        """Functions to call when the transaction ends. They must not raise, since the database library calls them."""
         self.wait_for = wait_for
-        """If the transaction ends on an event loop, the function with which a listener waits for a coroutine."""
+        """The function with which a listener waits for a coroutine, if the transaction ends on an event loop."""
 
 
 def end_transactions(transactions: Iterable[Transaction], *, committed: bool) -> None:
@@ -49,7 +49,9 @@ _on_connection: Final = WeakKeyDictionary[Any, _Commit]()
 
 
 class _CommitHook:
-    """An `on_commit` callback. Django has no rollback hook, but it drops its callbacks then, which `__del__` detects.
+    """An `on_commit` callback that reports whether a Django transaction or savepoint committed or rolled back.
+
+    Django has no rollback hook, but it drops its callbacks on a rollback, which `__del__` detects.
 
     Only the last hook of a commit reports the commit. So a cursor is stored once, after the callbacks that were
     registered before its saves.

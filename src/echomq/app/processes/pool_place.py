@@ -51,7 +51,7 @@ class Place:
         self._predecessor: JobProcess | None = None
         self.has_job = False
         self.task: asyncio.Task[object] | None = None
-        """The background task, while the place is loading or finishing a cancelled batch."""
+        """The background task that is loading the place's process or finishing a cancelled batch, if any."""
         self._task_is_for: str | None = None
         self._tried: set[str | None] = set()
         self.errors: dict[str | None, str] = {}
@@ -68,7 +68,10 @@ class Place:
         return self.task is None and self.has_loaded(needs_of) and not (fresh and self._is_used())
 
     def fit(self, needs_of: str | None, *, fresh: bool) -> tuple[bool, ...]:
-        """Rank this place for a job, so that the job starts soon and few processes have to load its dependencies."""
+        """Return a sort key for how well this place suits a job. A larger key is better.
+
+        The ranking aims to start the job soon, and to have few processes load the job's dependencies.
+        """
         return (
             self.is_ready(needs_of, fresh=fresh),
             not (fresh and self._is_used()),
@@ -87,7 +90,7 @@ class Place:
         self.begin(self._load(needs_of), needs_of)
 
     def begin(self, work: Coroutine[Any, Any, object], needs_of: str | None) -> None:
-        """Occupy the process with work that no job waits for."""
+        """Run `work` as this place's background task. No job waits for the work, but it keeps the process busy."""
 
         def ended(_: object) -> None:
             self.task = None
@@ -137,7 +140,9 @@ class Place:
 
     async def _new_process(self) -> JobProcess:
         if self._predecessor is not None and self._predecessor.has_dependencies:
-            await asyncio.shield(self._predecessor.exited)  # a GPU may lack the memory for two copies
+            # Wait until the previous process has exited, because a GPU may lack the memory for two copies of the
+            # dependencies.
+            await asyncio.shield(self._predecessor.exited)
         process = self.process = self._start(self._number)
         process.exited.add_done_callback(lambda exited: self._on_exit(process, exited.result()))
         return process

@@ -1,4 +1,4 @@
-"""The worker's handle on one job process, and their messages. The other side is `worker/job_process.py`."""
+"""The worker's handle on one job process, and the messages between them. The other side is `worker/job_process.py`."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Mismatched, Outco
 log: Final = logging.getLogger("echomq.worker")
 
 CANCEL_S: Final = 0.5
-"""How long a cancelled job has before its process is killed. This is less than a shutdown waits for the job."""
+"""How long a cancelled job has to end before its process is killed.
+
+This is shorter than the time that a stopping worker waits for a cancelled job.
+"""
 
 _LAST_MESSAGE_S: Final = 0.2
 
@@ -218,7 +221,8 @@ class JobProcess:
 
     def _send(self, *message: object) -> None:
         assert self._transport is not None
-        if not self._transport.is_closing():  # uvloop would raise; the next read reports it
+        # Uvloop raises on a write to a closed link, which the next read will report.
+        if not self._transport.is_closing():
             self._transport.write(encode_frame(message))
 
     async def _frame(self) -> list[Any]:

@@ -37,7 +37,10 @@ _BOOTSTRAP: Final = (
 )
 
 _starting: Final = threading.RLock()
-"""Keeps jobs from forking while a child starts: `Popen` waits until every copy of its error pipe is closed."""
+"""A lock that keeps jobs from forking while a child process starts.
+
+A fork would inherit the error pipe of `Popen`, which waits until every copy of that pipe is closed.
+"""
 system.at_fork(before=_starting.acquire, after_in_parent=_starting.release, after_in_child=_starting.release)
 
 ChildMain = Callable[["ProcessLink"], int]
@@ -144,7 +147,8 @@ def start(
     finally:
         theirs.close()
     try:
-        # The child reads this message before it writes. If the child has died, the caller finds out when it waits.
+        # This send can't deadlock, because the child reads the message before it writes anything. If the child has
+        # died, the caller finds out when it waits for the child.
         ProcessLink(ours).send(sys.path, pickle.dumps(child_main))
     except BaseException:
         ours.close()

@@ -33,7 +33,10 @@ MAX_SLOTS: Final = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Backfill:
-    """A backfill that is planned but not yet sent. `intervals` has a pair (previous slot, slot) for each job."""
+    """A backfill that is planned but not yet sent.
+
+    `intervals` has a pair for each job: the previous scheduled time and the job's own.
+    """
 
     queue: str
     name: str
@@ -114,5 +117,8 @@ def _planned(store: ScheduleStore, name: str, start_ms: int, end_ms: int, at_onc
 
 
 def typed_ms(what: str, text: str, now: datetime) -> int:
-    """Parse a duration before `now` (`7d`), or a past time in the zone of `now`. A bare date means midnight."""
+    """Parse a time that a user typed into Unix ms.
+
+    The text is a duration before `now` (`7d`), or a past time in the zone of `now`. A bare date means midnight.
+    """
     return max(typed_bound(what, text, now).at(instant_ms(what, now)), 0)

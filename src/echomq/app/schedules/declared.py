@@ -88,7 +88,7 @@ class DeclaredSchedule:
         return text_of(self.timing)
 
     def preview(self, count: int = 10, /) -> list[datetime]:
-        """Return the next scheduled times as if it were registered now, in its `tz` or UTC. Needs no server."""
+        """Return the next scheduled times, in `tz` or UTC, as if the schedule were registered now. Needs no server."""
         from echomq.app.schedules.preview import next_slots
 
         return next_slots(self.timing, count, wall_clock_ms())

@@ -68,7 +68,7 @@ class JobSchedule(Schedule, Generic[P, R]):
         return text_of(self._timing)
 
     def preview(self, count: int = 10, /) -> list[datetime]:
-        """Return the next scheduled times as if it were registered now, in its time zone. Needs no server."""
+        """Return the next scheduled times as if the schedule were registered now, in its time zone. Needs no server."""
         from echomq.app.schedules.preview import next_slots
 
         return next_slots(self._timing, count, _now_ms(self._job))

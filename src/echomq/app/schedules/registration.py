@@ -75,7 +75,7 @@ def register(
         if old is not None and (slots := _abandoned_due_slots(old, definition, next_run, now_ms)):
             missed = max(missed, len(slots))
             if call := _catch_up(store, old, definition, next_run, slots[-1], now_ms=now_ms):
-                fired = yield call  # this changes the record, so the write below fails and it is read again
+                fired = yield call  # firing changes the record, so the write below fails and the loop reads it again
                 caught_up += len(fired.ids)
                 missed = caught_up if fired.verdict is Firing.LOST else missed
                 if fired.verdict is Firing.DUPLICATE:
@@ -91,7 +91,7 @@ def register(
 
 
 def _corrected(records: ScheduleRecords) -> ScheduleRecord | None:
-    """Return the record in effect, corrected for changes of zone data and clock.
+    """Return the schedule's current record, corrected for changes to the time zone data or the clock.
 
     If this host cannot evaluate the timing, the record's `definition` is None, as for an unreadable record.
     """
@@ -133,7 +133,10 @@ def _put(
 
 
 def _abandoned_due_slots(old: ScheduleRecord, new: ScheduleDefinition, next_run: NextRun, now_ms: int) -> list[int]:
-    """Return the old timing's due slots, unless the new timing keeps them or replaces them with an immediate run."""
+    """Return the scheduled times that are already due under the old timing, and that the new timing would drop.
+
+    The list is empty if the new timing keeps them, or replaces them with an immediate run.
+    """
     from echomq.scheduling.missed_runs import schedule_times
     from echomq.scheduling.outdated_slots import stored_slot
 
@@ -155,7 +158,10 @@ def _catch_up(
     *,
     now_ms: int,
 ) -> Call[cron.CronFired | repeat.Fired] | None:
-    """Return the call that fires the old timing's due slots under the new rules, or None if the rules allow no run."""
+    """Return the call that creates the runs that were due under the old timing, or None if none may be created.
+
+    The options of the `new` definition decide which of those runs are created.
+    """
     from echomq.scheduling.fire_call import fire_call
     from echomq.scheduling.intervals import slot_before
     from echomq.scheduling.occurrence_payload import payload_for_slot
@@ -203,7 +209,7 @@ def resume(store: ScheduleStore, name: str) -> Plan[bool]:
             raise _unreadable_error(store.queue, name)
         if not old.history.paused:
             return True
-        if old.history.resting:  # it must not fire while another schedule runs in its place
+        if old.history.resting:  # a resting schedule must not fire, because another one runs in its place
             if (yield write(SchedulePlace(store.queue, name), old.stamp, old.kind, cron.NEVER, {"paused": ""})):
                 return True
             continue
@@ -234,7 +240,7 @@ def run_now(store: ScheduleStore, name: str) -> Plan[tuple[str, str, bool]]:
 
 
 def registered(queue: str, name: str, records: ScheduleRecords) -> tuple[ScheduleRecord, ScheduleDefinition]:
-    """Return the record in effect and its definition, or raise `InvalidInputError`."""
+    """Return a schedule's current record and its definition. Raise `InvalidInputError` if missing or unreadable."""
     entry = records.entry
     if entry is None:
         raise InvalidInputError(f"schedule {name!r} of queue {queue!r} is not registered: register it first")
@@ -260,8 +266,8 @@ def next_run_of(
         if before == definition and paused == history.paused:
             return NextRun(slot_ms, old.next_ms, paused)
     if definition.after_end and history.ended_ms is not None:
-        # The schedule did not wait for the run that reached `max_runs` or `end`, so `ended_ms` belongs to the run
-        # before.
+        # Normally count from when the last run ended. But a schedule doesn't wait for the run that reaches `max_runs`
+        # or `end`, so `ended_ms` may belong to the run before that one.
         slot_ms = schedule_times(name, definition, 0).next_slot(max(history.ended_ms, history.last_slot_ms or 0))
     elif old is None or slot_ms is None or not _next_run_still_valid(old, definition, slot_ms, now_ms):
         goes_on = before is not None and same_times(before, definition)
@@ -335,9 +341,9 @@ def _next_run_still_valid(old: ScheduleRecord, new: ScheduleDefinition, slot_ms:
         return False
     if new.start_ms != before.start_ms:
         if new.every_ms is not None and new.anchor_ms is None:
-            return new.start_ms is None  # slots are counted from the start
+            return new.start_ms is None  # the interval is counted from `start`, so a new start moves every slot
         if slot_ms > now_ms:
-            return False  # an earlier slot may be among the new ones
+            return False  # with the new start, an earlier slot may come first
     last = slot_ms if new.end_ms is None else new.end_ms
     return (slot_ms if new.start_ms is None else new.start_ms) <= slot_ms <= last
 

@@ -41,49 +41,49 @@ class ScheduleInfo:
     kind: ScheduleKind
     """`REPEAT` for an interval without options, and `CRON` for anything else."""
     job: str | None
-    """The name of the job that it sends, or None if no app wrote its payload."""
+    """The name of the job that the schedule sends, or None if its payload was not written by an app."""
     every: timedelta | None
-    """Its interval, if it has one."""
+    """The schedule's interval, if it has one."""
     line: str | None
-    """Its cron line or RRULE. Several are joined by ` | `."""
+    """The schedule's cron line or RRULE. Several are joined by ` | `."""
     tz: str | None
-    """Its time zone."""
+    """The schedule's time zone."""
     paused: bool
-    """Whether it is paused."""
+    """Whether the schedule is paused."""
     over: bool
-    """Whether it has reached its `end` or `max_runs`."""
+    """Whether the schedule has reached its `end` or `max_runs`."""
     next_run: datetime | None
-    """When its next run is due, including jitter."""
+    """When the next run is due, including jitter."""
     next_slot: datetime | None
-    """The scheduled time of its next run, without jitter."""
+    """The scheduled time of the next run, without jitter."""
     last_run: datetime | None
-    """When it last sent a job."""
+    """When the schedule last sent a job."""
     last_slot: datetime | None
-    """The scheduled time of its last run. None for the kind `REPEAT`."""
+    """The scheduled time of the last run. None for the kind `REPEAT`."""
     lateness: timedelta | None
-    """How long after it was due the last run was sent."""
+    """The time from when the last run was due until it was sent."""
     overdue: timedelta
-    """How long its next run has been due; zero while it is not."""
+    """How long the next run has been due, or zero if it is not due yet."""
     runs: int | None
     """The number of runs so far, not counting `run_now`. None for the kind `REPEAT`."""
     skipped: int
     """The number of runs that were skipped because of `overlap` or a deduplication key."""
     last_id: str | None
-    """The job id of its last run."""
+    """The job id of the last run."""
     declared_by: str | None
-    """The package whose code declares it with `@mq.job(schedule=...)`."""
+    """The package whose code declares the schedule with `@mq.job(schedule=...)`."""
     definition: ScheduleDefinition | None = field(repr=False)
     """The stored definition, or None if it is unreadable."""
     waits_for: str | None = None
     """The id of the job that must end before the next run can start. Until then `next_run` is None."""
     resting: bool = False
-    """Whether it creates no jobs, because it moved to another queue or name, or waits to replace a schedule."""
+    """Whether the schedule creates no jobs, because it moved to another queue or name, or waits to replace another."""
     earlier_ids: tuple[str, ...] = ()
     """The job ids of up to four runs before `last_id`, the newest first."""
     last_died: bool = False
-    """Whether its last run is dead."""
+    """Whether the last run is dead."""
     last_retrying: bool = False
-    """Whether its last run is retrying. Unless `overlap` is `"allow"` or `"cancel"`, no other run starts meanwhile."""
+    """Whether the last run is retrying. Unless `overlap` is `"allow"` or `"cancel"`, no other run starts meanwhile."""
 
     @property
     def args(self) -> tuple[Any, ...] | None:
@@ -95,7 +95,7 @@ class ScheduleInfo:
 
     @property
     def kwargs(self) -> dict[str, Any] | None:
-        """Its job's keyword arguments, like `args`."""
+        """The job's keyword arguments, as plain JSON. None in the same cases as `args`."""
         return None if (call := self._call()) is None else call.kwargs
 
     def _call(self) -> Envelope | None:
@@ -132,7 +132,10 @@ class Schedule:
         return self.mq.full_queue_name(self._queue)
 
     def _store(self) -> ScheduleStore:
-        """Return the store. Call this directly from a public method, so that a warning points at user code."""
+        """Return the `ScheduleStore` of the schedule's queue.
+
+        Call this directly from a public method, so that a warning about the queue points at the user's code.
+        """
         return ScheduleStore(self.mq.checked_queue(self.queue, above=1), self.mq.ahead_ms)
 
     def __repr__(self) -> str:
@@ -352,7 +355,7 @@ def info_of(queue: str, entry: ScheduleRecord, now_ms: int, job: str | None) -> 
     if history.waits_for:
         next_ms = None
     elif definition and definition.after_end:
-        with suppress(InvalidInputError):  # the score ignores exclusions, jitter and `end`
+        with suppress(InvalidInputError):  # the stored due time ignores exclusions, jitter and `end`
             next_ms = next(coming_runs(entry, now_ms), None)
     plain = entry.kind is ScheduleKind.REPEAT
     return ScheduleInfo(

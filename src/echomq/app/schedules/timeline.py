@@ -31,7 +31,10 @@ _SPAN_MS: Final = 900_000
 
 
 class Part(NamedTuple):
-    """A queue, and the index range of its schedules to read. Plain intervals sort first, and each kind by next run."""
+    """A queue, and the index range of its schedules to read.
+
+    Schedules with a plain interval come first, and each kind of schedule is sorted by next run.
+    """
 
     queue: QueueInfo
     schedules: range
@@ -39,7 +42,7 @@ class Part(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Unlisted:
-    """A count of the unlisted scheduled jobs or runs that are due in a time span. `count` is None if it is unknown."""
+    """How many scheduled jobs or runs are due in a time span but are not listed. `count` is None if unknown."""
 
     from_ms: int
     until_ms: int
@@ -53,7 +56,7 @@ class ComingRuns:
     schedule: ScheduleInfo
     record: ScheduleRecord
     most_pending: int | None
-    """How many of the runs would become pending if no worker claimed any. None means all of them."""
+    """How many of the schedule's upcoming runs would become pending if no worker claimed any. None means all."""
     due_ms: list[int] = field(default_factory=list)
     unlisted: list[Unlisted] = field(default_factory=list)
 
@@ -95,7 +98,7 @@ def _timeline(part: Part, sharing: int, *, alone: bool) -> Plan[list[Timeline]]:
     line.jobs = [job for job in pending if job.state is State.PENDING] + coming[:most]
     if len(coming) > most:
         from_ms = max(coming[-1].at_ms or 0, line.now_ms)
-        line.unlisted = yield from _count_the_rest(queue, most, from_ms, line.end_ms, _SPAN_MS * sharing)
+        line.unlisted = yield from _count_unlisted(queue, most, from_ms, line.end_ms, _SPAN_MS * sharing)
     return [line]
 
 
@@ -126,7 +129,7 @@ def _most_pending(schedule: ScheduleInfo) -> Plan[int | None]:
     return 0 if last[0].state in (State.PENDING, State.SCHEDULED) else 1
 
 
-def _count_the_rest(queue: str, listed: int, from_ms: int, end_ms: int, span_ms: int) -> Plan[list[Unlisted]]:
+def _count_unlisted(queue: str, listed: int, from_ms: int, end_ms: int, span_ms: int) -> Plan[list[Unlisted]]:
     times = [from_ms, *range((from_ms // span_ms + 1) * span_ms, end_ms, span_ms), end_ms]
     totals = yield from together(one(job_walk.due_by(queue, at_ms)) for at_ms in times)
     spans = pairwise([(from_ms, listed), *zip(times, totals, strict=True)])

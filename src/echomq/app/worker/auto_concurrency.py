@@ -111,7 +111,7 @@ class AutoConcurrency:
         self._sample = _Sample(start, is_settled=False)
         self._changed_at = self._busy_at = start.now
         self._excess_failures = 0.0
-        """How many more of the recent jobs have failed than is tolerated."""
+        """The number of recent failures in excess of the tolerated number."""
         self._usual_failures, self._usual_ended = 1.0, 1
         """A moving average of the failure rate. It starts with one failure, since a few successes prove little."""
         self._holds_until, self._hold_s = -inf, _FIRST_HOLD_S
@@ -125,7 +125,7 @@ class AutoConcurrency:
         if self._usual_until is None or usual.runs < _MIN_RUNS:
             usual.runs += 1
             usual.mean_log += (log_time - usual.mean_log) / usual.runs
-        # capped, so that one long job doesn't outweigh all the others.
+        # Cap the weight, so that one long job doesn't outweigh all the others.
         weight = min(exp(usual.mean_log), now - self._changed_at + _SHORTEST_S)
         log_slowdown = weight * (log_time - usual.mean_log)
         sample.jobs += 1
@@ -136,7 +136,8 @@ class AutoConcurrency:
     def failed(self, took_s: float, now: float) -> bool:
         """Record a failed job, and return whether to call `review` immediately.
 
-        An overloaded service refuses requests quickly, so one slot too many could fail a whole backlog.
+        The review is urgent because an overloaded service refuses requests quickly, so one slot too many could fail a
+        whole backlog.
         """
         self._count(took_s, now, failed=True)
         return self._fails_too_often()

@@ -35,7 +35,7 @@ _TICKS_TO_END_THREADS: Final = 10
 
 
 class AutoSlots:
-    """Varies the number of slots of `consumers` between `shared.slots` and `most`. Create it before they start."""
+    """Varies a worker's number of slots between `shared.slots` and `most`. Create it before the `consumers` start."""
 
     def __init__(
         self, consumers: Sequence[Consumer], shared: SharedConcurrency, threads: ThreadPool, most: int

@@ -17,7 +17,10 @@ _AUTO: Final = re.compile(r"auto(?::([0-9]{1,20}))?")
 
 
 def slot_range(concurrency: int | str, pool: int | None = None) -> tuple[int, int]:
-    """Return the minimum and maximum number of slots. With `auto`, the minimum covers `pool` job processes."""
+    """Return the minimum and maximum number of slots.
+
+    With `auto`, the minimum is raised to `pool`, the number of job processes, as far as the maximum allows.
+    """
     if not isinstance(concurrency, str):
         slots = integer("concurrency", concurrency, least=1, most=MAX_CONCURRENCY)
         return slots, slots

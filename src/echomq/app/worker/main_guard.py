@@ -1,4 +1,6 @@
-"""Detects a module that starts a worker when it is imported, as every child process of that worker would do again.
+"""Detects a missing `__main__` guard: a module that starts a worker when it is imported.
+
+Every child process of that worker imports the module too, and would start another worker.
 
 The parent process detects the simple case from the source code, before any line runs twice. The child process detects
 all other cases.
@@ -36,7 +38,7 @@ def line_imported_by_child() -> str | None:
 
 
 def unguarded_line(address: Address) -> str | None:
-    """Return the module-level line that led to this call, if loading `address` is certain to run it again."""
+    """Return the module-level line that led to this call, if a child that loads `address` is sure to run it too."""
     imported = (address.target.partition(":")[0], *address.modules)
     frames = _stack()
     for frame in frames:

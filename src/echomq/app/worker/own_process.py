@@ -28,7 +28,7 @@ MARGIN_S: Final = 10.0
 """How much longer than the grace period to wait for a stopping process to exit."""
 
 
-# Inside another program
+# Helpers for a worker that runs inside another program
 
 
 def check_can_run_loop() -> None:
@@ -67,7 +67,7 @@ def keeping_signal_handlers() -> Generator[None, None, None]:
                     signal.signal(number, handler)
 
 
-# As the first process of a container
+# Helpers for a worker that is the first process (PID 1) of a container
 
 
 def leave_pid_1(*, app_loaded: bool = True) -> None:
@@ -120,7 +120,7 @@ def _reap_until_exit(worker: int, awaited: tuple[signal.Signals, ...]) -> NoRetu
             os.kill(worker, number)
 
 
-# The event loop
+# Helpers that run the worker's event loop
 
 
 def new_runner(fallback: Callable[[], asyncio.AbstractEventLoop] | None = None) -> asyncio.Runner:
@@ -129,7 +129,7 @@ def new_runner(fallback: Callable[[], asyncio.AbstractEventLoop] | None = None) 
 
 
 def run_to_completion(runner: asyncio.Runner, work: Coroutine[Any, Any, None], started: Callable[[], bool]) -> None:
-    """Run `work` to completion, as `run_until` does."""
+    """Run `work` on the runner's loop until it is done, even if a job's task exits (see `run_until`)."""
     loop = runner.get_loop()
     asyncio.set_event_loop(loop)
     task = loop.create_task(work)
@@ -184,7 +184,7 @@ def _loop_factory() -> Callable[[], asyncio.AbstractEventLoop] | None:
     return uvloop.new_event_loop
 
 
-# Exiting
+# Helpers that end the process
 
 
 def close_without_waiting(loop: asyncio.AbstractEventLoop) -> None:
@@ -220,10 +220,10 @@ def limit_wait_for_threads() -> None:
 
     timer = call_after(CLEANUP_TIMEOUT_S, exit_despite_threads)
 
-    @atexit.register  # the last one runs first
+    @atexit.register  # `atexit` runs the last registered function first
     def stop_timer() -> None:  # pyright: ignore[reportUnusedFunction]
         timer.cancel()
-        with suppress(RuntimeError):  # this is the timer's own thread
+        with suppress(RuntimeError):  # raised if the timer's own thread runs this
             timer.join()
 
     _do_not_wait_for_children()
@@ -266,7 +266,7 @@ def flush_output() -> None:
 
 def call_briefly(function: Callable[[], None]) -> None:
     """Call a function that may block, and wait for it for a limited time."""
-    with suppress(RuntimeError):  # no thread can be started
+    with suppress(RuntimeError):  # raised if no thread can be started
         thread = threading.Thread(target=function, daemon=True)
         thread.start()
         thread.join(CLEANUP_TIMEOUT_S)
@@ -276,7 +276,7 @@ def call_after(seconds: float, function: Callable[[], None]) -> threading.Timer:
     """Call `function` after `seconds`, in a thread, so that a blocked event loop cannot delay it."""
     timer = threading.Timer(min(seconds, threading.TIMEOUT_MAX / 2), function)
     timer.daemon = True
-    with suppress(RuntimeError):  # no thread can be started
+    with suppress(RuntimeError):  # raised if no thread can be started
         timer.start()
     return timer
 

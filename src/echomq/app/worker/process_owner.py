@@ -34,7 +34,10 @@ class _Worker(Protocol):
 
 
 class ProcessOwner:
-    """A worker's control of its process. Outside `run`, it never ends the process."""
+    """Runs a worker's event loop, handles its signals and decides when to end its process.
+
+    Outside `run`, it never ends the process.
+    """
 
     def __init__(self, worker: _Worker, stopping: Stopping, host: Host, job_log: JobLog) -> None:
         self._worker = worker
@@ -71,7 +74,7 @@ class ProcessOwner:
 
     def _run_loop(self) -> None:
         stopping, host = self._stopping, self._host
-        # No `with` block, because exiting it would wait for every thread.
+        # Don't use the runner in a `with` block, because exiting the block would wait for every thread.
         runner = own_process.new_runner()
         try:
             own_process.run_to_completion(runner, self._serve_with_signals(), lambda: stopping.takes_requests)
@@ -111,14 +114,17 @@ class ProcessOwner:
         self._was_signalled = True
         self._worker.stop()
 
-    # Called by the worker while it serves
+    # Methods that the worker calls while it serves
 
     def note_cut_short(self) -> None:
         """Record that the worker abandoned its startup or an overdue job, either of which may still be running."""
         self._was_cut_short = True
 
     def hold(self, held: HeldJobs, queue: str, active: ActiveJob, is_running: bool) -> bool:
-        """Return whether a job that outlasted the grace period is kept in `held` until the process ends."""
+        """Keep a job that outlasted the grace period in `held` until the process ends, if the job may still be running.
+
+        Return whether the job is kept. It never is if the worker may not end its process.
+        """
         self.note_cut_short()
         is_running = is_running or (queue in self._host.batches.capacities and self._host.batches.is_calling)
         return self._may_end_process() and self._end.hold(held, queue, active, is_running=is_running)
@@ -142,9 +148,10 @@ class ProcessOwner:
             call_after(max(self._stopping.grace_ms / 1_000, CLEANUP_TIMEOUT_S), self._end.restart_despite_hooks)
 
     def on_tasks_cancelled(self) -> None:
-        """Exit without handing jobs back, unless the worker is stopping or doesn't own the process.
+        """Handle the cancellation of the worker's own tasks, by exiting the process without handing jobs back.
 
-        In a worker that owns its process and isn't stopping, only a job can have cancelled the worker's tasks.
+        This does nothing if the worker is stopping or doesn't own the process. In all other cases, only a job can have
+        cancelled the tasks.
         """
         if self.owns_process and not self._is_stopping():
             log.error("a job has cancelled the worker's own tasks, or stopped its loop: it ends, and its leases lapse")

@@ -30,7 +30,7 @@ def weights_of(mq: App, wanted: Queues | None, order: Order) -> dict[str, int]:
     if order not in ("shares", "strict"):
         raise InvalidInputError(f"order must be 'shares' or 'strict', not {order!r:.200}")
     known = mq.queues
-    if not mq.jobs and not (IMPORTERS and known):  # an importer may load jobs on demand
+    if not mq.jobs and not (IMPORTERS and known):  # a framework's importer may load jobs on demand
         raise InvalidInputError(
             "this EchoMQ has no jobs yet: decorate a function with @mq.job, and name its module in "
             "EchoMQ(imports=[...]) or with --import"
@@ -90,7 +90,7 @@ def batch_rooms(mq: App, queues: Iterable[str]) -> dict[str, int]:
     capacities = Counter[str]()
     for job in mq.jobs.values():
         if (batching := job.defaults.batching) is not None:
-            # The jobs of the running calls, plus the next batch.
+            # Leave capacity for the jobs of all running calls, plus the next batch.
             capacities[job.queue] += batching.size * (batching.calls + 1)
     return {queue: min(capacities[queue], MAX_CONCURRENCY) for queue in queues if queue in capacities}
 
@@ -108,8 +108,8 @@ def reserved_slots(concurrency: int, queues: int) -> ReservedSlots | None:
     if concurrency == 1:
         log.info("%d queues share one slot, so a long job in one keeps the others waiting", queues)
         return None
-    return ReservedSlots(concurrency, queues, _head_of)
+    return ReservedSlots(concurrency, queues, _envelope_head_of)
 
 
-def _head_of(payload: bytes) -> bytes:
+def _envelope_head_of(payload: bytes) -> bytes:
     return envelope_head(name_in(payload, len(payload)) or "")

@@ -76,7 +76,8 @@ class Restart:
         """Run the same command again. Call it in any thread, when the worker has stopped and has no active jobs."""
         if threading.current_thread() is threading.main_thread():
             _exit_on_signals()
-        signal.setitimer(signal.ITIMER_REAL, 0)  # a job's alarm would outlive its handler
+        # An alarm that a job set would survive `exec`, but its handler would not.
+        signal.setitimer(signal.ITIMER_REAL, 0)
         flush_output()
         # Block stop signals until the new program can handle them by exiting with code 0.
         signal.pthread_sigmask(signal.SIG_BLOCK, system.STOP_SIGNALS)

@@ -20,11 +20,11 @@ def watch(folder: Path, changed: Callable[[list[str]], None]) -> Callable[[], No
 
     def run() -> None:
         for found in changes(folder, watch_filter=PythonFilter(), stop_event=end, raise_interrupt=False):
-            changed(sorted({_short(Path(name), folder) for _, name in found}))
+            changed(sorted({_relative_path(Path(name), folder) for _, name in found}))
 
     threading.Thread(target=run, name="echomq reload", daemon=True).start()
     return end.set
 
 
-def _short(path: Path, folder: Path) -> str:
+def _relative_path(path: Path, folder: Path) -> str:
     return str(path.relative_to(folder)) if path.is_relative_to(folder) else str(path)

@@ -47,7 +47,10 @@ class Declaration:
         self._aliases = aliases_of(job)
         aliases = self._aliases if self.place.name == job.name else ()
         self.alias_places = [SchedulePlace(self.place.queue, alias) for alias in aliases]
-        """The schedule's queue and name under each former name of the job. Empty unless it is named after the job."""
+        """The queue and name that the schedule would have under each former name of its job.
+
+        The list is empty unless the schedule is named after the job.
+        """
         self._schedule = schedule
         self.labels = {
             "app": mq.default_queue,

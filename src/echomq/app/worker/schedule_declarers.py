@@ -33,7 +33,7 @@ class Declarer(msgspec.Struct, frozen=True):
     schedules: dict[str, str] | None = None
     """The `source_digest` of each schedule's package, by schedule name."""
     schedule_versions: dict[str, str] = {}
-    """The `version_of` each schedule's definition, by schedule name."""
+    """The hash of each schedule's definition (see `version_of`), by schedule name."""
 
 
 def live_workers(queue: str, *, starting: bool = False) -> Plan[list[Declarer]]:

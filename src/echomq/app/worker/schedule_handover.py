@@ -162,7 +162,8 @@ class Handover:
                 log.info("the schedule %s is separate from %s", own.place, other.place)
             return True
         self._versions += [other] * is_version
-        if other.rests or we_declare or (is_version and own.rests and not declarers):  # `_take_over` will stop it
+        # If `other` is a version that no worker declares and this schedule rests, `_take_over` will deactivate it.
+        if other.rests or we_declare or (is_version and own.rests and not declarers):
             return False
         if declarers:
             self._running += [other] * is_version
@@ -178,19 +179,21 @@ class Handover:
         found: list[StoredSchedule] = []
         for place in islice(places, 1, _MAX_LINKED):
             other: StoredSchedule | None = None
-            # An active schedule can ignore a link that is unreadable.
+            # If this schedule is active, it doesn't depend on its linked schedules, so ignore errors in reading them.
             with suppress(*(() if own.rests else (ServerError, WireError))):
                 other = yield read(place)
             if other is None or other.record.definition is None or (other.rests and not own.rests):
                 continue
-            # `register()` created it, and it needs an owner before it can be deactivated.
+            # If the former schedule was created with `register()`, it has no owner. Give it one, which it needs before
+            # it can be deactivated.
             if not other.owner and place == decl.formerly:
                 adopted = replace(other.record.definition, owner=decl.owner)
                 yield from register(ScheduleStore(place.queue), place.name, adopted, Timing(adopted))
                 other = yield read(place)
             if not (other and other.owner):
                 continue
-            # An unrelated schedule may have been stored under that queue and name since the link was made.
+            # Check that the schedule is really related to this one. An unrelated schedule may have been stored under
+            # that queue and name since the link was made.
             if decl.has_job_of(other) or decl.is_named_with(other) or not set(places).isdisjoint(other.links):
                 found.append(other)
                 places += [link for link in other.links if own.rests and link not in places]
@@ -205,7 +208,8 @@ class Handover:
         decl = self._decl
         if decl.is_separate or other.place in self._declared or not decl.has_job_of(self._own):
             return True
-        # If the same code declares both, this is no deploy: the workers differ in settings, such as a tenant's queue.
+        # If the same code declares both schedules, no deploy is under way: the workers only differ in their settings,
+        # such as a tenant's queue.
         same_code = any(
             (worker.schedules or {}).get(other.place.name) == source_digest(decl.owner) for worker in declarers
         )

@@ -54,7 +54,7 @@ def _may_run(queue: str, job_id: str) -> Plan[bool]:
 
     A job that waits in a queue without workers doesn't count, because it would block its schedule forever.
     """
-    from echomq.protocol.views import job_details  # here, so that workers start faster
+    from echomq.protocol.views import job_details  # lazy import, so that workers start faster
 
     try:
         call = job_details.details(queue, job_id, logs=1, children=1)

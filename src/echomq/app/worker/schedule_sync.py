@@ -90,7 +90,10 @@ class ScheduleSync:
         None until the first search has ended.
         """
         self.created: set[SchedulePlace] = set()
-        """Schedules just created. Other code may have created its own version at the same time, so search again."""
+        """The schedules that this worker has just created.
+
+        A worker with other code may have created its own version at the same time, so another search is needed.
+        """
         self.report = SyncReport()
 
     def identity(self) -> DeclaringWorker:
@@ -123,7 +126,7 @@ class ScheduleSync:
         if failure:
             raise failure
         if self.leftovers is None and is_complete:
-            # An old version is not a leftover until its successor, in any queue, has taken over from it.
+            # Don't treat a schedule's old version as a leftover until its successor, in any queue, has taken over.
             successors = [schedule for place, schedule in stored.items() if place in self.declared and schedule.rests]
             kept = {old.place for old in continued.values()}.union(*(successor.links for successor in successors))
             self.leftovers = [
@@ -249,7 +252,8 @@ class ScheduleSync:
             stored: StoredSchedule | None = yield read(place)
             is_served, stays = place.queue in self.queues, False
             if stored and stored.owner:
-                # The second condition covers a schedule whose whole package was removed from the app.
+                # The schedule is ours if its package is in the app, or if its stored `packages` include all of the
+                # app's. The latter covers a schedule whose whole package was removed from the app.
                 is_ours = stored.owner in self._packages or self._packages <= set(stored.text("packages").split("\n"))
                 has_successor = any(self.findings.get(link) is Finding.PENDING for link in stored.links)
                 if has_successor or (yield from declarers_of(place, starting=starting)):
@@ -272,7 +276,7 @@ class ScheduleSync:
 
 
 def _mark_declared(decl: Declaration, *, overwrite: bool) -> Plan[None]:
-    """Add the schedule's name to the set `declared`, which an older EchoMQ does not write.
+    """Make sure that the schedule's name is in the server's `declared` set, which an older EchoMQ does not write.
 
     With `overwrite`, also store the labels by which other versions of the code recognise the schedule.
     """

@@ -31,7 +31,7 @@ _AFTER_OUTAGE_S: Final = HEARTBEAT_S
 """The pause after an outage or a loss of data, when live workers look dead until their next heartbeat."""
 _PRIMARY_TIMEOUT_S: Final = 2.0
 _SHORT_PRIMARY_TIMEOUT_S: Final = 0.5
-"""The shorter timeout for a cluster's primaries after one of them has timed out, because the waits add up."""
+"""The timeout for a cluster's primaries once one of them has timed out. It is short because the waits add up."""
 _MAX_CONCURRENT_PLANS: Final = 500
 _PER_ROUND: Final = 20
 """How many schedules each round checks, in rotation. It also checks up to five times as many pending schedules."""
@@ -116,7 +116,10 @@ class ScheduleWatch:
         await self.close()
 
     async def round(self) -> bool:
-        """Check some schedules, or search if a schedule is missing. Return False after an outage or a lost schedule."""
+        """Do one round: check some of the declared schedules, or search the queues if a schedule is missing.
+
+        Return False after an outage, or if a schedule is lost.
+        """
         sync, errors = self._sync, list[BaseException]()
         findings = set(sync.findings.values())
         self._rounds_with_cancelled = self._rounds_with_cancelled + 1 if Finding.CANCELLED in findings else 0
@@ -135,7 +138,7 @@ class ScheduleWatch:
             pending = (place for place, found in sync.findings.items() if found is Finding.PENDING)
             places = {*islice(self._turns, _PER_ROUND), *islice(pending, 5 * _PER_ROUND), *sync.unstarted}
             errors += filter(None, await self.run_each(map(sync.check, places)))
-        for error in errors:  # the consumers report an outage
+        for error in errors:  # a running worker logs no connection errors here, since its consumers report outages
             if type(error) not in self._logged and (sync.unstarted or isinstance(error, ServerError)):
                 self._logged.add(type(error))
                 log.error("the declared schedules were not brought up to date: %s; it keeps trying", error)
@@ -172,7 +175,7 @@ class ScheduleWatch:
             [queue_index.candidates() if scans else queue_index.entries()] if sync.served else ()
         )
         for listed in lists:
-            if not isinstance(listed, BaseException):  # a user may not be allowed to list queues
+            if not isinstance(listed, BaseException):  # the server's ACL may not let this user list queues
                 queues |= dict.fromkeys(queue for queue in listed if queue.startswith(prefix))
         answers = await self.run_each(one(may_have_declared(queue)) for queue in queues)
         failure = next((result for result in (*lists, *answers) if isinstance(result, WireError)), None)

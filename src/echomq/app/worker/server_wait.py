@@ -44,7 +44,7 @@ class ServerWait:
             else:
                 return
             failures += 1
-            await asyncio.sleep(delay_ms(_BACKOFF, failures) / 1_000)  # back off
+            await asyncio.sleep(delay_ms(_BACKOFF, failures) / 1_000)
 
     async def start_hooks(self, start: Callable[[], Awaitable[object]]) -> None:
         """Run the startup hooks. If they fail while the server is down, run them once more when it is up.

@@ -32,7 +32,10 @@ _MAX_QUEUES_ASKED: Final = 5
 
 @asynccontextmanager
 async def watching_slots(full: Callable[[], Consumers], concurrency: int) -> AsyncGenerator[None, None]:
-    """Watch in the background. `full()` returns the consumers that would claim if the worker had another slot."""
+    """Check in the background whether the worker's concurrency is too low, and warn if so.
+
+    `full()` returns the consumers that would claim a job if the worker had another slot.
+    """
     task = asyncio.ensure_future(_watch(full, concurrency))
     try:
         yield
@@ -47,7 +50,7 @@ async def _watch(full: Callable[[], Consumers], concurrency: int) -> None:
         if not full():
             continue
         started_at, cpu_at_start = monotonic(), _processor_s()
-        if not (consumers := await _stay_full(full)):
+        if not (consumers := await _persistently_full(full)):
             continue
         load = (_processor_s() - cpu_at_start) / (monotonic() - started_at)
         if load < _MOSTLY_IDLE and (queue := await _queue_with_backlog(consumers)) is not None:
@@ -67,7 +70,7 @@ async def _watch(full: Callable[[], Consumers], concurrency: int) -> None:
             return
 
 
-async def _stay_full(full: Callable[[], Consumers]) -> Consumers:
+async def _persistently_full(full: Callable[[], Consumers]) -> Consumers:
     """Return the consumers without a free slot after `PATIENCE_S`, or an empty dict as soon as a check finds none."""
     consumers: Consumers = {}
     for _ in range(_CHECKS):
@@ -82,7 +85,7 @@ async def _queue_with_backlog(consumers: Consumers) -> str | None:
 
     This asks the server, because a consumer without a free slot doesn't know whether jobs are waiting.
     """
-    from echomq.app.inspect.overview import overview  # here, so that workers start faster
+    from echomq.app.inspect.overview import overview  # lazy import, so that workers start faster
 
     for queue, consumer in islice(consumers.items(), _MAX_QUEUES_ASKED):
         with suppress(EchoMQError):

@@ -125,7 +125,10 @@ class StopSignals:
         self._mark(number)
 
     def _mark(self, number: signal.Signals) -> None:
-        """Wrap the loop's handler in a marker, to detect a later `add_signal_handler`, which removes the marker."""
+        """Wrap the loop's signal handler in a marker object.
+
+        A later `add_signal_handler` by a job or hook removes the marker, which is how that call is detected.
+        """
         loop_handler: Any = signal.getsignal(number)
         self._marked = self._marked or partial(loop_handler)
         system.replace_signal_handler(number, self._marked)
@@ -150,7 +153,8 @@ class StopSignals:
                     number.name,
                 )
                 self._mark(number)
-        # An alarm that was set before the worker started is the program's own time limit.
+        # Handle stray alarms, so that they don't kill the worker. But leave a pending alarm alone: one that was set
+        # before the worker started is the program's own time limit.
         if (
             system.ALARM
             and signal.getsignal(system.ALARM) is signal.SIG_DFL
@@ -186,7 +190,7 @@ def ignore_stop_signals() -> None:
     """Ignore stop signals, so that the parent process decides when this process ends."""
 
     def ignore(*_: object) -> None:
-        """Used instead of SIG_IGN, which subprocesses would inherit."""
+        """Do nothing. This handler is used instead of SIG_IGN, which subprocesses would inherit."""
 
     for number in system.STOP_SIGNALS:
         signal.signal(number, ignore)
@@ -312,7 +316,7 @@ class SecondSignal:
         return byte[0]
 
 
-# Forks
+# Signal handlers in forked children
 
 _RESET_IN_FORKS: Final = (*system.STOP_SIGNALS, system.ALARM) if system.ALARM else ()
 

@@ -43,7 +43,7 @@ class Stopping:
         """Whether the worker has started serving. Stop requests before that are ignored."""
         return self._loop is not None
 
-    # While the worker starts
+    # Methods that the worker calls while it starts
 
     def reset(self) -> None:
         """Start accepting stop requests, for a worker that serves on the running loop."""
@@ -59,7 +59,7 @@ class Stopping:
         """Register the consumers to stop on request. Call it just before they start."""
         self._consumers, self._host, self.may_exit = consumers, host, False
 
-    # Requests, from any thread
+    # Stop requests, which may come from any thread
 
     def stop(self) -> None:
         """See `Worker.stop`."""
@@ -96,7 +96,7 @@ class Stopping:
         """Shorten the grace period. Call it before requesting a stop."""
         self.grace_ms = int(min(self.grace_ms, grace_s * 1_000))
 
-    # On the loop
+    # Methods that run on the worker's event loop
 
     def _request(self, at_once: bool) -> None:
         if not self.requested.is_set() and not self.may_exit:
@@ -118,7 +118,8 @@ class Stopping:
 
         A worker at a recycling limit (`is_worn`) waits for its jobs indefinitely, until a stop is requested.
         """
-        # At least 1 ms, because a second `stop` with a grace of 0 gives cancelled jobs no time to clean up.
+        # Use a grace of at least 1 ms, because a second `stop` with a grace of 0 gives cancelled jobs no time to clean
+        # up.
         grace_ms = _FOREVER_MS if is_worn and not self.requested.is_set() else max(self.grace_ms, 1)
         stop_tasks = self._stop_consumers(grace_ms)
         shortening = asyncio.ensure_future(self._shorten_grace(is_worn=is_worn))

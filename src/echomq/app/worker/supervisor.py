@@ -119,7 +119,7 @@ class Supervisor:
         if where := line_imported_by_child() or unguarded_line(self._address):
             raise missing_guard(where)
         leave_pid_1()
-        system.use_utf8()  # as its workers do, which write to the same streams
+        system.use_utf8()  # the workers use UTF-8 too, and write to the same streams
         watcher = watch(Path.cwd(), self._queue_reload) if self._reload else None
         try:
             with supervisor_signals(stop=self.stop, replace=lambda: self._events.put(self._replace_all)):
@@ -149,7 +149,7 @@ class Supervisor:
     def _all_places(self) -> list[_SupervisedWorker]:
         return self._places + self._retiring
 
-    # Worker events
+    # Methods that handle events from the workers
 
     def _handle_next_event(self) -> None:
         """Handle the timers that are due, or else wait for one event."""
@@ -191,7 +191,7 @@ class Supervisor:
             log.error("worker %d (process %d) does not end: it is killed", place.number, child.process.pid)
             child.process.kill()
         else:
-            # Unlike a kill, this lets the worker hand back its jobs and log what it was waiting for.
+            # Ask before killing, so that the worker can hand back its jobs and log what it was waiting for.
             log.error("worker %d (process %d) does not end: it is told to end at once", place.number, child.process.pid)
             self._send_stop_now(place, _OVERDUE_S)
 
@@ -241,7 +241,7 @@ class Supervisor:
 
     def _start_successors(self) -> None:
         """Start replacements for the workers that have reached a recycling limit and are finishing their jobs."""
-        # Each retiring worker runs at least one job, so without a bound long jobs would pile up processes.
+        # Limit the retiring workers. Each is still running a job, so long jobs would otherwise pile up processes.
         max_retiring = min(slot_range(self._options.get("concurrency", CONCURRENCY))[0], _MAX_RETIRING)
         for index, place in enumerate(self._places):
             child = place.child
@@ -310,7 +310,7 @@ class Supervisor:
         log.error("worker %d %s%s; another one is started in %d ms", place.number, why, times, wait_ms)
         place.due_at = time.monotonic() + wait_ms / 1_000
 
-    # Stop, reload and replace requests
+    # Methods that handle requests to stop, reload or replace the workers
 
     def _stop(self) -> None:
         if self._stopping:
@@ -365,7 +365,7 @@ class Supervisor:
         if all(place.child is not None and place.child.served and not place.child.stopping for place in self._places):
             while self._to_replace and not self._stopping:
                 place = self._to_replace.popleft()
-                # Otherwise the worker has reached a recycling limit and was replaced meanwhile.
+                # Skip a worker that has reached a recycling limit and was replaced in the meantime.
                 if place in self._places:
                     self._send_stop(place, self._grace_s)
                     return
@@ -380,7 +380,7 @@ class _Child:
         self.recycled_after: int | None = None
         """How many jobs the worker had claimed when it reached a recycling limit."""
         self.may_miss_jobs = False
-        """Whether its predecessor exited while this worker was serving.
+        """Whether this worker was already serving when the worker that it replaces exited.
 
         If so, the end of this worker's burst does not prove that the queues are empty.
         """
@@ -433,7 +433,7 @@ def run_supervised(
         code = 2 if isinstance(error, InvalidInputError) else 1
         link.send("refused", str(error), code)
         return code
-    ignore_stop_signals()  # while the `atexit` functions run
+    ignore_stop_signals()  # so that a signal can't interrupt the `atexit` functions
     return 0
 
 
