@@ -64,13 +64,13 @@ def add_signal_handler(loop: AbstractEventLoop, number: signal.Signals, call: Ca
 
 
 def replace_signal_handler(number: signal.Signals, handler: Callable[..., object]) -> None:
-    """Replace the function that `add_signal_handler` has given to `signal.signal`, and change nothing else."""
+    """Replace the signal handler that `add_signal_handler` installed, without changing the event loop's setup."""
     signal.signal(number, handler)
     signal.siginterrupt(number, False)
 
 
 def wake(fd: int, byte: bytes) -> None:
-    """Write to a descriptor that was given to `signal.set_wakeup_fd`. Raises `OSError`."""
+    """Wake an event loop by writing to its signal wakeup descriptor (`signal.set_wakeup_fd`). Raises `OSError`."""
     os.write(fd, byte)
 
 
@@ -149,8 +149,8 @@ class ProcessTree:
         """Wait for the child to exit, kill its remaining descendants, and return its exit code."""
         process = self._process
         if hasattr(os, "waitid"):
-            with suppress(ChildProcessError):  # already reaped elsewhere
-                # macOS also reports a child that is only stopped.
+            with suppress(ChildProcessError):  # the child may have been reaped by other code
+                # On macOS, `waitid` also returns when the child is merely stopped, so repeat it until the child exits.
                 flags, alive = os.WEXITED | os.WNOWAIT, (os.CLD_STOPPED, os.CLD_TRAPPED, os.CLD_CONTINUED)
                 while (status := os.waitid(os.P_PID, process.pid, flags)) and status.si_code in alive:
                     time.sleep(0.1)
@@ -159,8 +159,8 @@ class ProcessTree:
                     process.wait()
         else:
             process.wait()
-            # A pid is not reused while a process group has that id. So if a process has this pid, the child's group is
-            # already empty.
+            # Kill the child's process group, unless its pid has been reused. A pid is only reused once no process group
+            # has that id, so in that case the group is already empty.
             if not process_exists(process.pid):
                 with suppress(ProcessLookupError, PermissionError):
                     os.killpg(process.pid, signal.SIGKILL)

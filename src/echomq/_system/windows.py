@@ -57,7 +57,10 @@ KILL: Final[signal.Signals] = signal.SIGTERM
 OTHER_SIGNALS: Final[tuple[signal.Signals, ...]] = ()
 TIMERS: Final[tuple[int, ...]] = ()
 SIGNAL_POLL_S: Final[float] = 0.05
-"""Short, because on Windows signals do not interrupt a wait, and two signals during one wait are merged."""
+"""How often a waiting main thread wakes to handle signals.
+
+The interval is short, because on Windows signals do not interrupt a wait, and two signals during one wait are merged.
+"""
 
 
 def add_signal_handler(loop: AbstractEventLoop, number: signal.Signals, call: Callable[[signal.Signals], None]) -> None:
@@ -192,7 +195,8 @@ class ProcessTree:
         is_running = self._process.returncode is None
         with self._closing:
             if self._handle.value:
-                _kernel.TerminateJobObject(self._handle, 1)  # closing alone would give the exit code 0
+                # Terminate the job object explicitly. Just closing its handle would give the child the exit code 0.
+                _kernel.TerminateJobObject(self._handle, 1)
                 _kernel.CloseHandle(self._handle)
                 self._handle.value = None
         return is_running
@@ -204,7 +208,7 @@ class ProcessTree:
 
 
 def process_exists(pid: int) -> bool:
-    import psutil  # `os.kill(pid, 0)` would send Ctrl-C
+    import psutil  # on Windows, `os.kill(pid, 0)` would send Ctrl-C instead of checking the pid
 
     with suppress(OverflowError):
         return psutil.pid_exists(pid)

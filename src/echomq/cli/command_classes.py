@@ -73,7 +73,7 @@ class Command(TyperCommand):
         with chosen_app.choosing(
             None if target is None else chosen_app.Choice(target, _is_from_command_line(ctx, "app"))
         ):
-            # A command with a `target` loads the app in its own way.
+            # A command that has an APP argument (`target`) loads the app itself, so it is skipped here.
             if "target" not in params and "url" in params and (mq := chosen_app.app()):
                 if not _is_from_command_line(ctx, "url"):  # ECHOMQ_URL applies only if the app sets no server
                     chosen_app.check_same_server(params["url"])

@@ -149,7 +149,8 @@ def _interpretations(parameter: Parameter, text: str) -> list[object]:
         found.append(msgspec.json.decode(text))
     if parameter.convert is None:
         return [*found, text]
-    if re.fullmatch(r"[+-]?[0-9]{0,30}\.?[0-9]{1,30}", text):  # also 007 and .5, which are not valid JSON
+    # Accept numbers such as 007 and .5 too, which are not valid JSON.
+    if re.fullmatch(r"[+-]?[0-9]{0,30}\.?[0-9]{1,30}", text):
         found.append(float(text) if "." in text else int(text))
     if text.lower() in _LITERALS:
         found.append(_LITERALS[text.lower()])

@@ -77,7 +77,7 @@ class TextFormatter(_Formatter):
             for more in filter(None, (record.exc_text, record.stack_info)):
                 text = text.removesuffix("\n") + f"\n{more}"
         trace = getattr(record, "traceback", None)
-        # A `QueueHandler` already added it to the message.
+        # Don't print the traceback twice if a `QueueHandler` has already added it to the message.
         if trace and hasattr(record, "outcome") and str(trace) in text:
             trace = None
         return _safe_text(text, trace)
@@ -108,7 +108,7 @@ class JsonFormatter(_Formatter):
 
     def __init__(self) -> None:
         super().__init__()
-        # Imported late: text logging does not need it.
+        # Imported lazily, because the text log format does not need msgspec.
         import msgspec
 
         self._encode: Callable[[object], bytes] = msgspec.json.Encoder(enc_hook=repr).encode

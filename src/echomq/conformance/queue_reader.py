@@ -126,7 +126,7 @@ class QueueReader:
         return [text_of(item) for item in self.raw("LRANGE", key, 0, -1)]
 
     def ring(self) -> list[str]:
-        """Return the lanes on the ring, in the order they will be served."""
+        """Return the ids of the lanes in the round-robin list (`ring`), in the order they will be served."""
         return self.items(self.keys.ring)
 
     def score(self, place: str, member: str) -> int | None:

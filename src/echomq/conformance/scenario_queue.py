@@ -48,7 +48,7 @@ class ScenarioQueue(QueueReader):
         self._neighbours: list[ScenarioQueue] = []
         self._connectors: list[Connector] = []
 
-    # Running verbs
+    # Methods that run calls and plans on the server
 
     def run(self, work: Call[T] | Plan[T]) -> T:
         """Run a call or plan and return its result. Raise if it is refused, or if a plan exceeds `PLAN_S`."""
@@ -127,7 +127,7 @@ class ScenarioQueue(QueueReader):
         self._connectors.append(connector)
         return connector
 
-    # Setting up jobs
+    # Methods that create jobs and put them in a given state
 
     def job(self, payload: bytes | str = b"p", *, group: str = "") -> str:
         """Enqueue a pending job, optionally in a lane, and return its id."""
@@ -215,7 +215,7 @@ class ScenarioQueue(QueueReader):
             raise ContractBrokenError(f"{what}: it wrote {', '.join(changed)} but must write nothing")
 
     def expect_state(self, job_id: str, state: str, place: str) -> None:
-        """Check that the job has this state and is in this set only. An empty `place` means no set."""
+        """Check that the job has this state and is only in the set `place`, or in no set if `place` is empty."""
         self.expect(f"the state of {job_id}", self.field(job_id, "state"), state.encode())
         self.expect(f"the places of {job_id}", self.places(job_id), [place] if place else [])
 
@@ -232,7 +232,7 @@ class ScenarioQueue(QueueReader):
         if not self.target.has_command(command):
             raise NotSupportedError(f"this server has no {what} ({command})")
 
-    # Cleanup
+    # Methods that delete the scenario's keys afterwards
 
     def with_neighbours(self) -> list[ScenarioQueue]:
         return [self, *self._neighbours]

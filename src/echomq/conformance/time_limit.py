@@ -83,7 +83,7 @@ def run_within(limit: TimeLimit, seconds: float, act: Callable[[], None]) -> Non
     thread = threading.Thread(target=run_and_capture, name="echomq conformance", daemon=True)
     in_time = False
     try:
-        thread.start()  # this waits too, so a signal can arrive here
+        thread.start()  # `start` blocks briefly too, so a signal can interrupt it
         in_time = ended.wait(seconds)
     finally:
         if not in_time:

@@ -116,9 +116,11 @@ class AccessControl:
         if len(form) > MAX_FORM_BYTES:
             return refused(413, "Nothing was changed: the form is larger than 1 MiB.")
         if self._prefix is not None:
-            is_below = prefix or path.strip("/") in PAGES  # the prefix may also be the name of a page
+            # Check if the mount has already stripped the prefix. A page's name counts as stripped, even if it equals
+            # the prefix.
+            is_below = prefix or path.strip("/") in PAGES
             prefix, path = self._prefix, path if is_below else below(self._prefix, f"/{path.lstrip('/')}")
-        # Some mounts end every path with a slash.
+        # Some web frameworks add a trailing slash to every path of a mounted app.
         path = path.rstrip("/")
         if method != "POST" and path in _static_files():
             return _static(path, visitor.headers)

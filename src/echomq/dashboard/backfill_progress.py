@@ -1,4 +1,4 @@
-"""The progress of a schedule's backfills. Backfills are not recorded, so it is derived from their remaining jobs."""
+"""Shows the progress of a schedule's backfills. It is not recorded, so it is derived from the remaining jobs."""
 
 from __future__ import annotations
 
@@ -38,12 +38,14 @@ def read(queue: str, name: str, definition: ScheduleDefinition) -> Plan[Progress
     """Read the progress of a schedule's backfills, or return None if they have no unfinished or dead jobs."""
     lane_name = lane_of(name, definition)
     (lane,) = yield from lane_view.lanes(queue, [definition.group or lane_id(lane_name)])
-    if lane.name is None and not definition.group:  # a lane keeps its name while it has a job in any state
+    # The server keeps a lane's name while the lane has any job, so a lane without a name has no backfill jobs.
+    if lane.name is None and not definition.group:
         return None
     found: dict[str, list[JobView]] = {}
     is_exact = True
     for place in ("lane", "active", "scheduled", "dead"):
-        # In a dedicated backfill lane, the lane's depth gives the number of waiting jobs, so only the first is read.
+        # If the backfill has a dedicated lane, the lane's depth is the number of waiting jobs, so read only the first
+        # job.
         needs_only_first = place == "lane" and not definition.group
         search = Search([queue], Query((place,), lane_id=lane.id, reverse=place == "dead"))
         jobs = yield from search.take(scan=1 if needs_only_first else _MAX_SCANNED)

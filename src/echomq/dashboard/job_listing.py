@@ -23,7 +23,7 @@ _IDLE_TIMEOUT_S: Final = 30.0
 """A search is abandoned if no request has polled it for this many seconds."""
 _MANY_SEARCHES: Final = 3
 _BUSY_TIMEOUT_S: Final = 3.0
-"""The shorter timeout that applies while many searches are running, since they share one interpreter."""
+"""Replaces `_IDLE_TIMEOUT_S` while many searches are running, because they all compete for the GIL."""
 
 
 class Row(NamedTuple):

@@ -138,7 +138,8 @@ class Visit:
 
     def read_in_a_moment(self, key: Hashable, plan: Callable[[], Plan[T]]) -> T | None:
         """Like `read_if_ready`, but also return None if the cached result is old or predates an action."""
-        waited_s = _SEARCH_WAIT_S if key in self.readings.under_way else 0  # an earlier request already waited
+        # If the read is already running, an earlier request has waited for it, so don't wait again.
+        waited_s = _SEARCH_WAIT_S if key in self.readings.under_way else 0
         brief = replace(self, wait_s=_SEARCH_WAIT_S, outdated=False, _began=time.monotonic() - waited_s)
         try:
             value, at = brief._get(key, lambda: self.readings.behind_pages(plan()))  # noqa: SLF001  (of its own class)
@@ -194,7 +195,8 @@ class Visit:
             except StillReadingError:
                 self.late = True
         value, at, recent = self.readings.kept(key)
-        self.outdated |= not (recent and (self.hurried or self.wait_s))  # timeouts are normal with a short wait
+        # Mark the page as outdated, unless the cached value is recent and the timeout was deliberately short.
+        self.outdated |= not (recent and (self.hurried or self.wait_s))
         return value, at
 
     def queues(self) -> tuple[str, ...]:
@@ -204,7 +206,8 @@ class Visit:
             return self.read("queue names", lambda: first_few(self.mq.scope()[1], known))
         if self.readings.many_queues and self.param("queue"):
             return known  # only used as suggestions in the queue field
-        self.late |= self.hurried and not self.readings.has("queue names")  # skip the wait, to preview sooner
+        # With very many queues, don't wait for their names, so that the preview can be shown sooner.
+        self.late |= self.hurried and not self.readings.has("queue names")
         names = self.readings.queue_names = self.read("queue names", lambda: all_queues(*self.mq.scope()))
         return names
 

@@ -65,7 +65,7 @@ class Readings:
         self._awaited = 0
         self._awaited_changed = threading.Condition()
         self.queue_names: tuple[str, ...] | None = None
-        """The queue names from the latest read: either all of them, or enough to know that there are very many."""
+        """The queue names from the latest read. If there are very many queues, this may be only the first ones."""
         self.away_since: float | None = None
 
     @property

@@ -23,7 +23,8 @@ from echomq.dashboard.pages import (
 
 PAGES: Final[dict[str, Callable[[Visit], Page]]] = {
     "": overview.page,
-    # Not "queue": the dashboard is often mounted at /queue, and some mounts leave that in the path.
+    # This path is not "queue", because the dashboard is often mounted at /queue, and some frameworks leave the mount
+    # prefix in the path.
     "queue-info": queue.page,
     "failures": failures.page,
     "jobs": jobs.page,

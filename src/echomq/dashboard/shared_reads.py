@@ -54,7 +54,7 @@ def active(visit: Visit) -> Sequence[JobInfo]:
 
 
 def serving(visit: Visit) -> Sequence[WorkerInfo]:
-    """Return the workers, alive or not."""
+    """Return the workers of the selected queues, including workers that have stopped sending heartbeats."""
     names = visit.chosen_queues()
     return visit.read(("workers", visit.queue), lambda: workers(names))
 

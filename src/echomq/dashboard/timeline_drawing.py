@@ -29,9 +29,8 @@ def drawing(visit: Visit, spans: Sequence[SpanInfo], entries: Sequence[Recorded]
     def row(span: SpanInfo) -> Html:
         value = None if span.remark or span.error or span.ongoing else stored.get((span.kind, span.name))
         shown = value and values.result(Field(len(value), value[:LONG]), span.name)
-        remark = ": ".join(
-            filter(None, (span.remark, None if span.kind == "step" else span.error))
-        )  # a failed step's error is shown on its run's row
+        # Omit a failed step's error, because it is already shown on the row of the step's run.
+        remark = ": ".join(filter(None, (span.remark, None if span.kind == "step" else span.error)))
         return _row(axis, span, _value(shown) if shown else html("<small>{}</small>", cut(remark, 800)))
 
     hidden = 0 if visit.param("all") else max(len(spans) - _FIRST - _LAST, 0)

@@ -62,7 +62,7 @@ def follow_eager_setting() -> None:
         from echomq.app.testing.always_eager import AlwaysEager
 
         _eager.append(AlwaysEager(mq).__enter__())
-    elif not is_wanted and mq.backend.eager in _eager:  # `mq.testing()` may have replaced it for now
+    elif not is_wanted and mq.backend.eager in _eager:  # `mq.testing()` may have replaced the eager context
         _eager.pop().__exit__(None, None, None)
 
 

@@ -30,7 +30,8 @@ else:
         from django_tasks.backends.base import BaseTaskBackend
         from django_tasks.utils import normalize_json
 
-    # This module logs task events. Importing it matches `django.tasks`, which logs them without being an installed app.
+    # Import the backport's signals module, which logs task events. This matches `django.tasks`, which logs them even if
+    # it is not an installed app.
     import_module("django_tasks.signals")
 
 __all__ = [

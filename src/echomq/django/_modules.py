@@ -27,7 +27,7 @@ skipped: Final[dict[str, str]] = {}
 
 
 def import_at_startup() -> None:
-    """Import the `tasks` module of every installed app, and the app's `imports`."""
+    """Import the `tasks` module of every installed Django app, and the modules in EchoMQ's `imports` option."""
     for name in (f"{app.name}.tasks" for app in apps.get_app_configs() if module_has_submodule(app.module, "tasks")):
         try:
             _import(name)
@@ -58,7 +58,7 @@ def _import(name: str) -> None:
     """
     for value in tuple(vars(import_module(name)).values()):
         if ALIAS is not None and issubclass(type(value), TASK_CLASSES):  # isinstance() would evaluate lazy objects
-            with suppress(InvalidTask):  # raised again if the task is ever sent to EchoMQ
+            with suppress(InvalidTask):  # the error is raised again if the task is ever sent to EchoMQ
                 job_of(value)
 
 

@@ -116,7 +116,8 @@ def add(connection: BaseDatabaseWrapper, call: CallOrFlow[R]) -> Job[R]:
         raise InvalidInputError(f"the outbox is in the default database, where workers look; not in {db.alias!r}")
     job, text, is_new = _relay.row_of(call)
     _write(db, _INSERT if is_new else _INSERT + _IF_NEW, job.id, text, _now(db))
-    if _warn_if_manual(db) and not db.in_atomic_block:  # on_commit callbacks would not run
+    # With manual transaction management, `on_commit` callbacks don't run, so leave the job in the outbox.
+    if _warn_if_manual(db) and not db.in_atomic_block:
         return job
     added = _Added(job.id)
     if (last := _last_added.get(db)) is not None:

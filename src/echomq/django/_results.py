@@ -86,13 +86,16 @@ def as_sent(task: base.Task[P, R], info: JobInfo) -> base.Task[P, R]:
     queue = info.queue.removeprefix(mq.scope()[0]) if is_moved else task.queue_name
     sent = changed(task, backend=ALIAS or task.backend, queue_name=queue, priority=priority)
     if (choices := (info.meta or {}).get(META)) is not None:
-        with suppress(KeyError, TypeError, ValueError):  # the project may have its own use for this key
+        with suppress(KeyError, TypeError, ValueError):  # the project may use this `meta` key for its own data
             return with_choices(sent, choices)
     return sent
 
 
 def changed(task: base.Task[P, R], **changes: object) -> base.Task[P, R]:
-    """Like `using()`, but without validation, so that a job that was already sent survives a change of settings."""
+    """Return the task with these fields changed.
+
+    Unlike `using()`, this does not validate, so a job that was already sent still works after the settings change.
+    """
     if all(getattr(task, name) == value for name, value in changes.items()):
         return task
     copy = object.__new__(type(task))

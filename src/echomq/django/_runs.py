@@ -60,12 +60,12 @@ class _Run:
     def returned(self, value: object) -> object:
         """Record that the task succeeded, and return the value to store as its result."""
         if self._job.cancelled and (late := timeout_of(self._job)) is not None:
-            raise late  # the worker has already failed this attempt
+            raise late  # the worker has already failed this attempt with a timeout
         check_return(self._job)
         try:
             value = as_stored(value)
         except Exception as error:
-            if self._job.will_retry(error):  # a retry would repeat work that is finished
+            if self._job.will_retry(error):  # don't retry: the task has done its work, and would only repeat it
                 raise Discard(f"the task's return value cannot be stored: {error}") from error
             raise
         update(self.result, status=base.TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)

@@ -24,10 +24,10 @@ _KNOWN: Final = (*inspect.signature(EchoMQ).parameters, *_SWITCHES, "mask")
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The `OPTIONS` of one entry."""
+    """The parsed `OPTIONS` of one entry in Django's `TASKS` setting."""
 
     app: dict[str, Any]
-    """The keywords for `EchoMQ`."""
+    """The keyword arguments for the `EchoMQ` constructor."""
     enqueue_on_commit: bool
     outbox: bool
     eager: bool
@@ -84,7 +84,7 @@ def loaded_mask(alias: str | None, given: object) -> Callable[[str, Any], object
         return None
     try:
         mask = import_string(given) if isinstance(given, str) else given
-    except Exception as error:  # a module may raise anything
+    except Exception as error:  # importing the mask's module may raise anything
         raise misconfigured(alias, f"the mask {given!r:.200} cannot be imported: {error}") from error
     if not callable(mask) or inspect.iscoroutinefunction(mask) or not _takes_two(mask):
         wanted = "a plain function of an argument's name and value, or its dotted path"

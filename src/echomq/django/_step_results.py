@@ -30,7 +30,7 @@ def _to_json(result: Any) -> dict[str, Any]:
 
 
 def _find_task(path: str) -> Any:
-    """Find a task by its stored dotted path. Only modules of installed apps are imported in the process."""
+    """Find a task by its stored dotted path. This imports a module only if it belongs to an installed app."""
     import_module_of(path)
     module, _, name = path.rpartition(".")
     # getattr() and isinstance() would run the code of lazy modules and objects.

@@ -35,8 +35,8 @@ def encode(number: int) -> str:
 
 
 def decode(text: str) -> int:
-    """Decode the 11 characters of an id that has been checked."""
+    """Decode the 11 base62 characters of an id to a number. The id must already have been validated."""
     a, b, c, d, e, f, g, h, i, j, k = text.encode().translate(_VALUES)
-    # In groups of five digits, which stay below 2^30, where Python's arithmetic is fastest.
+    # Decode five digits at a time. That keeps the values below 2^30, where Python's integer arithmetic is fastest.
     high, low = (((b * 62 + c) * 62 + d) * 62 + e) * 62 + f, (((g * 62 + h) * 62 + i) * 62 + j) * 62 + k
     return (a * 62**5 + high) * 62**5 + low

@@ -35,7 +35,7 @@ class BrandedId:
 
     @property
     def unix_ms(self) -> int:
-        """When it was minted, by the clock of the host that minted it."""
+        """When the id was minted, in Unix milliseconds on the minting host's clock."""
         return (self.snowflake >> snowflake.TIME_SHIFT) + snowflake.EPOCH_MS
 
 

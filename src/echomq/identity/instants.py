@@ -100,6 +100,6 @@ def in_zone(when: datetime, zone: tzinfo) -> str:
     """Write an instant as `Mon 2027-01-04 09:00:00 CET`."""
     try:
         when = when.astimezone(zone)
-    except OverflowError:  # the last hours of the year 9999
+    except OverflowError:  # the local time would be after the year 9999
         when = when.astimezone(UTC)
     return f"{when:%a %Y-%m-%d %H:%M:%S %Z}"

@@ -25,7 +25,7 @@ from echomq.identity.snowflake import (
 )
 
 _TICK_LIMIT: Final = 1 << 53
-"""41 bits of time and 12 of sequence."""
+"""The exclusive upper bound of a tick, which has 41 bits of milliseconds and 12 bits of sequence number."""
 
 
 def wall_clock_ms() -> int:
@@ -51,8 +51,8 @@ class Minter:
         self._clock_ms = clock_ms
         # Reentrant: a signal handler or a finalizer may mint while this thread is minting.
         self._lock = threading.RLock()
-        # A run is a lazy sequence of consecutive encoded numbers within one millisecond. Ids come from it until the
-        # clock passes that millisecond, which takes longer if the clock stalls or goes backwards.
+        # Ids are reserved in runs: lazy sequences of consecutive encoded numbers within one millisecond. The current
+        # run is used until the clock passes its millisecond, which takes longer if the clock stalls or goes backwards.
         self._run: Iterator[str] = iter(())
         self._run_ms = EPOCH_MS - 1
         # The first tick not yet reserved by a run. A tick combines milliseconds since the epoch with the sequence, so a
@@ -105,17 +105,19 @@ class Minter:
         return [namespace + text for text in out]
 
     def _begin_run(self, now_ms: int) -> str:
-        """Reserve the next run, at `now_ms` or right after the last one, and return its first value."""
+        """Reserve the next run of consecutive ids, at `now_ms` or right after the last run. Return its first value."""
         floor = (now_ms - EPOCH_MS) << SEQUENCE_BITS
         if self._is_random:  # another process may have the same random node, so start at a random sequence
             floor += int.from_bytes(os.urandom(2)) & MAX_SEQUENCE >> 1
-        # Nothing is called between here and the store, so no signal handler can mint in between.
+        # No function is called between reading `_next_tick` and updating it, so a signal handler cannot mint in
+        # between.
         tick = self._next_tick
         if floor > tick:
             tick = floor
         sequence = tick & MAX_SEQUENCE
         number = tick >> SEQUENCE_BITS << TIME_SHIFT | self._node << SEQUENCE_BITS | sequence
-        # A run stays within one millisecond, and its values differ only in their last two characters.
+        # Limit the run of ids so that it stays within one millisecond, and its ids differ only in the last two
+        # characters.
         low = number % PAIR
         size = MAX_SEQUENCE + 1 - sequence
         if size > PAIR - low:
@@ -132,7 +134,7 @@ class Minter:
         return text
 
     def _move_to(self, node: int) -> None:
-        # In the same millisecond a lower node would sort before earlier ids, so skip to the next millisecond.
+        # Skip to the next millisecond. Within the same one, ids with a lower node number would sort before earlier ids.
         self._next_tick = (self._next_tick + MAX_SEQUENCE) & ~MAX_SEQUENCE
         self._run = iter(())
         self._node = node

@@ -15,7 +15,10 @@ MAX_MS: Final = 2**53 - 1
 """The largest time or duration. Times are stored as sorted-set scores, which are doubles (protocol §4)."""
 
 MAX_PERIOD_MS: Final = 2**46
-"""The longest rate period that every server accepts as an expiry. The scripts ignore a longer one in `meta`."""
+"""The longest rate period that every server accepts as a key's expiry.
+
+The scripts ignore a longer period in a queue's `meta` hash.
+"""
 
 _UNITS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 _PART: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d|w)")
@@ -86,7 +89,7 @@ def parse_rate(text: str, what: str = "--rate") -> tuple[int, int] | None:
     number, slash, written = (part.strip() for part in text.partition("/"))
     if not slash or not (digits := re.fullmatch("0*([1-9][0-9]*)", number)):
         raise InvalidInputError(f"{given} is not a rate: write it as 10/s, 100/1m or 5000/1h, or none for no limit")
-    if float(digits[1]) > MAX_MS:  # `int` refuses thousands of digits
+    if float(digits[1]) > MAX_MS:  # compare as a float, because `int` rejects a string of thousands of digits
         raise InvalidInputError(f"{given} has too many jobs: at most {MAX_MS}, or none for no limit")
     period = re.sub("(?<=[0-9]) (?=[a-z])", "", _UNIT_WORD.sub(_short_unit, written))
     period = period if period[:1].isdigit() else f"1{period}"

@@ -47,9 +47,9 @@ BYTE_ORDER: Final = {"postgresql": "C", "sqlite": "BINARY"}
 _WARNING_INTERVAL_S: Final = 60.0
 _IDS_PER_SORT: Final = 20_000
 _IDS_PER_COMMIT: Final = 1_000
-"""If the table holds this many rows from other transactions, a commit does not search them for older rows.
+"""The number of other transactions' rows in the outbox at which a commit stops searching them for older rows.
 
-Its jobs for ordered lanes then stay in the table until the next flush.
+The commit's jobs for ordered lanes then stay in the table until the next flush.
 """
 
 Calls: TypeAlias = dict[str, tuple[Send, bytes]]
@@ -143,7 +143,8 @@ class Relay:
 
         The rows are read back from the table, which skips any that were rolled back, including by a savepoint.
         """
-        # In eager mode, sending runs the job, so an error comes from the job and must reach the test.
+        # In eager mode, sending runs the job. Don't catch errors then: they come from the job, and the test must see
+        # them.
         with nullcontext() if self._mq.backend.eager else self._logging_errors():
             ordered: Calls = {}
             for page in _pages(ids):

@@ -27,7 +27,7 @@ def keep_span(job: JobContext, use: UseSpan) -> None:
 
 
 def in_span_of(job_id: str | None) -> AbstractContextManager[object]:
-    """Return a context manager that makes a job's span current again. It does nothing if this process has none."""
+    """Return a context manager that makes a job's span current again, or a no-op if this process lacks the span."""
     return _spans.get(job_id, nullcontext)()
 
 

@@ -82,7 +82,7 @@ def _set_transaction_name(name: str, event: Event, _: Hint) -> Event:
 
 
 def _report_if_final_failure(job: JobContext, _: object, raised: BaseException | None, __: object) -> None:
-    # If the job is `cancelled`, the worker has already decided its outcome.
+    # Don't report a `cancelled` job here, because the worker has already decided its outcome.
     if raised is None or job.cancelled or job.will_retry(raised):
         return
     # A `Discard` without a cause has no traceback to report.

@@ -19,7 +19,7 @@ def binds_for(session: Session, insert: sa.Insert) -> list[Bind]:
     # `binds` is private before SQLAlchemy 2.1.
     named: dict[object, Bind] = getattr(session, "_Session__binds", None) or getattr(session, "binds", {})
     others = [] if insert.table in named else list(named.values())
-    # The router in SQLAlchemy's manual sends an INSERT to a replica unless `_flushing` is set.
+    # Pretend to be flushing. Otherwise the routing session from SQLAlchemy's manual would send the INSERT to a replica.
     was_flushing, untyped_session._flushing = getattr(session, "_flushing", False), True  # noqa: SLF001
     try:
         return [session.get_bind(clause=insert), *others]

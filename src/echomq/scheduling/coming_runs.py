@@ -12,7 +12,7 @@ from echomq.scheduling.outdated_slots import corrected, stored_slot
 def coming_runs(entry: ScheduleRecord, now_ms: int) -> Iterator[int]:
     """Yield the due time of each upcoming run, as far as it is known. All missed runs count as one.
 
-    Raises `InvalidInputError` if this host cannot read the timing.
+    Raises `InvalidInputError` if this host cannot evaluate the schedule's timing.
     """
     entry = corrected(entry, now_ms)
     definition, history, slot_ms, due_ms = entry.definition, entry.history, stored_slot(entry), entry.next_ms

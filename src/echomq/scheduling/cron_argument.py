@@ -60,7 +60,7 @@ class TypedLines:
         return SEPARATOR.join(dict.fromkeys(stored_lines))
 
     def days_off(self, stored: str, tz: str) -> list[date]:
-        """Return the days that the EXDATEs leave out, given the stored form of the lines."""
+        """Return the days that the rule's EXDATEs exclude. `stored` is the stored form of the schedule's cron lines."""
         if not self.exdates:
             return []
         if SEPARATOR in stored or not is_rule(stored):
@@ -105,8 +105,8 @@ def tidied(text: str) -> str:
     """Remove a comment, quotes and extra spaces, and convert full-width characters and en dashes to ASCII."""
     text = _COMMENT.sub("", unicodedata.normalize("NFKC", text).replace("\N{EN DASH}", "-"))
     line = " ".join(text.split()).strip(f" {_QUOTES}")
-    # In "0 9 -1 * * *" the space is significant. So outside an RRULE, drop spaces only beside a comma or on both sides
-    # of a dash.
+    # In an RRULE, remove the spaces around all separators. In a cron line a space can matter, as in "0 9 -1 * * *", so
+    # remove spaces only next to a comma, or if they are on both sides of a dash.
     return (
         _JOINER.sub(r"\1", line)
         if "FREQ" in line.upper()

@@ -58,7 +58,7 @@ class CronLine:
         return self.times, self.months, tuple(self._days_by_shape())
 
     def has_days_of(self, other: CronLine) -> bool:
-        """Whether this line matches every day that `other` matches."""
+        """Whether this cron line matches every day that the cron line `other` matches."""
         shapes = zip(self._days_by_shape(), other._days_by_shape(), strict=True)
         return self.months >= other.months and all(set(own).issuperset(theirs) for own, theirs in shapes)
 
@@ -131,5 +131,5 @@ def _days_of_month(days: str, weekdays: str, first: int, length: int) -> tuple[i
         or (weekday, (day + 6) // 7) in named_weekdays
         or (day + 7 > length and (weekday, CronSim.LAST) in named_weekdays)
     }
-    both = days.startswith("*") or weekdays.startswith("*")  # Debian's rule
+    both = days.startswith("*") or weekdays.startswith("*")  # as in Debian's cron, both fields must then match
     return tuple(sorted(by_day & by_weekday if both else by_day | by_weekday))

@@ -1,4 +1,7 @@
-"""Converts `exclude=` to its stored text. Calendars and functions stay separate, and are evaluated at registration."""
+"""Converts a schedule's `exclude=` option to its stored text.
+
+Holiday calendars and functions are kept separately, and are evaluated when the schedule is registered.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,10 @@ _LISTS: Final[tuple[type, ...]] = (list, tuple, set, frozenset, dict)
 
 
 def parse_exclude(given: object) -> tuple[str, tuple[Calendar, ...]]:
-    """Return the stored text of the days and lines, and the calendars. Raises `InvalidInputError`."""
+    """Parse the `exclude=` option. Raises `InvalidInputError`.
+
+    Return the stored text for its days and cron lines, and its calendars, which are evaluated later.
+    """
     spans: list[tuple[int, int]] = []
     lines: set[str] = set()
     calendars: list[Calendar] = []
@@ -83,7 +89,10 @@ class _Holidays:
 
 @lru_cache(maxsize=256)
 def _bits_of(days: tuple[date, ...], ordinals: range) -> int:
-    """Return `days` as a bitmap. The cache key is the days, because many schedules share a calendar that can change."""
+    """Return `days` as a bitmap over the range `ordinals`.
+
+    Cached, because many schedules share a calendar. The cache key is the days, because the calendar itself can change.
+    """
     return sum(1 << (at - ordinals.start) for at in map(date.toordinal, days) if at in ordinals)
 
 

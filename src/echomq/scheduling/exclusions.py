@@ -20,7 +20,7 @@ from echomq.scheduling.next_run import SEPARATOR
 from echomq.scheduling.wall_clock import DAY, SEARCH_DAYS, date_of, day_of
 
 CALENDAR_DAYS: Final = 800
-"""How many days of a calendar are read at once: last month, this month and two years."""
+"""How many days of a holiday calendar are read at once: enough for last month, this month and the next two years."""
 
 STORED_DAYS: Final = re.compile(r"(\d{4}-\d\d-\d\d)(?:\.\.(\d{4}-\d\d-\d\d)|:([0-9a-f]+))?")
 
@@ -34,7 +34,7 @@ class Exclusions:
     lines: tuple[CronLine, ...]
 
     def first_allowed(self, wall: int) -> int | None:
-        """Return the first wall time from `wall` on that is not excluded."""
+        """Return the first wall-clock time at or after `wall` that is not excluded."""
         today, second = divmod(wall, DAY)
         for day in range(today, today + SEARCH_DAYS):
             if not self.is_day_off(day) and (free := _excluded_seconds(self.lines_on(day)).find(0, second)) >= 0:
@@ -49,7 +49,7 @@ class Exclusions:
         return any(day >= first and bits >> (day - first) & 1 for first, bits in self.calendars)
 
     def cover(self, line: CronLine) -> bool:
-        """Whether every time of `line` is excluded by the exclusion lines that apply on all of its days."""
+        """Whether a cron line is excluded entirely, counting only the exclusions that match all of its days."""
         excluded = _excluded_seconds(tuple(exclusion for exclusion in self.lines if exclusion.has_days_of(line)))
         return all(excluded[second] for second in line.times)
 

@@ -27,7 +27,8 @@ def fire_call(
     Raises `InvalidInputError` if this host lacks the schedule's time zone.
     """
     stored_ms, due_ms = stored_slot(entry), entry.next_ms
-    if stored_ms is None or due_ms is None:  # the script checks whether the previous run has finished
+    # If the next run's time is not known yet, create no job. The script checks whether the previous run has finished.
+    if stored_ms is None or due_ms is None:
         return store.fire(entry, ())
     times = schedule_times(entry.name, definition, stored_ms)
     slot_ms = current_slot(times, stored_ms, entry.history.offset_ms, now_ms)
@@ -36,11 +37,13 @@ def fire_call(
     if slot_ms is None or due_ms > now_ms:
         step = DueRun((), slot_ms)
     else:
-        if entry.history.waits_for or entry.history.ended_ms:  # a slot that had to wait was not missed
+        # A scheduled time that had to wait for the previous run to end does not count as missed.
+        if entry.history.waits_for or entry.history.ended_ms:
             definition = replace(definition, catch_up="one", catch_up_limit=None)
         step = due_run(times, definition, slot_ms, due_ms, now_ms, entry.history.runs)
     slots, rest = step.slots[:_SLOTS_PER_CALL], step.slots[_SLOTS_PER_CALL:]
-    # The remaining slots stay due. If overlap is not allowed they are skipped, as they would overlap the first run.
+    # Scheduled times that don't fit in this call stay due. If overlap is not allowed, they are skipped instead, because
+    # their runs would overlap the first one.
     next_ms, skipped = (rest[0], 0) if rest and definition.overlap == "allow" else (step.next_ms, len(rest))
     occurrences: list[Occurrence] = []
     for slot in slots:

@@ -49,7 +49,7 @@ def hours_words(stored: str) -> str:
 
 
 def span_of(text: str) -> tuple[int, int]:
-    """Return when one span opens and closes, in seconds from the midnight before it opens."""
+    """Parse a span such as `09:00-17:00` into its start and end, in seconds from the midnight before it starts."""
     if (match := _SPAN.fullmatch(text)) is None:
         hint = "; the days go in days=, as in days='mon-fri'" if text[:2].lower() in _DAY_NAMES else ""
         raise InvalidInputError(
@@ -106,7 +106,7 @@ def _days(typed: str) -> str:
         if len(field.split()) == 1:
             return parse_new_cron(f"0 0 * * {field}").split()[-1].lower()
     except InvalidInputError:
-        pass  # that error would describe a whole cron line
+        pass  # raise the error below instead, since the parser's message describes a whole cron line
     raise InvalidInputError(
         f"days is {typed!r:.80}: write the weekday field of a cron line, as in 'mon-fri', 'sat,sun' or '*'"
     )

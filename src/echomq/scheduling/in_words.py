@@ -1,4 +1,4 @@
-"""Describes a schedule's stored lines, period and exclusions in English."""
+"""Describes a schedule's stored cron lines, period and exclusions in English."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds where a run's interval starts: at the previous slot, even if the schedule's times have changed since."""
+"""Finds the start of a run's interval: the previous scheduled time, even if the schedule has changed since."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from echomq.scheduling.timetable import Timetable
 
 
 def slot_before(entry: ScheduleRecord, definition: ScheduleDefinition, table: Timetable, slot_ms: int) -> int:
-    """Return the start of a slot's interval. `after_end` has no fixed slots, so the last run's slot is used."""
+    """Return the start of the interval of the run scheduled for `slot_ms`.
+
+    An `after_end` schedule has no fixed times, so the scheduled time of its last run is used.
+    """
     if (first := _coming_first_interval(entry)) and first[0] < slot_ms <= first[1]:
         return first[0]
     if not definition.after_end:
@@ -18,7 +21,10 @@ def slot_before(entry: ScheduleRecord, definition: ScheduleDefinition, table: Ti
 
 
 def first_interval_field(old: ScheduleRecord, new: ScheduleDefinition, slot_ms: int, now_ms: int) -> dict[str, str]:
-    """Return the `state` for `cron.put` that starts the next interval where the old timing's last one ended."""
+    """Return the `state` for `cron.put` when a schedule's timing changes.
+
+    It makes the next run's interval start where the last interval under the old timing ended.
+    """
     if old.definition is None or old.history.last_run_ms is None:
         return {}
     old_times, new_times = timetable_of(old, old.definition), Timetable.of(new, slot_ms)
@@ -30,7 +36,10 @@ def first_interval_field(old: ScheduleRecord, new: ScheduleDefinition, slot_ms: 
 
 
 def _covered_until(old: ScheduleRecord, definition: ScheduleDefinition, now_ms: int, *, skips: bool) -> int | None:
-    """Return where the old timing's next interval would have started. Deliberately skipped slots remain a gap."""
+    """Return the time at which the next run's interval would have started under the schedule's old timing.
+
+    Scheduled times that were skipped on purpose are not covered by any interval.
+    """
     if definition.after_end:
         return old.history.last_slot_ms
     table, next_ms = timetable_of(old, definition), stored_slot(old)

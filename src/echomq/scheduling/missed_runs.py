@@ -14,7 +14,7 @@ from echomq.protocol.validation import MAX_MS
 from echomq.scheduling.timetable import Timetable
 
 _GRACE_MS: Final = 2_000
-"""A slot handled within this time (two beats of the pump) never counts as missed."""
+"""A scheduled time that is handled at most this late (two ticks of the pump) never counts as missed."""
 
 _ON_TIME_MS: Final = 60_000
 """A slot counts as missed if it is late by more than this, or by more than a tenth of the period."""
@@ -39,7 +39,7 @@ class ScheduleTimes:
         return self.first_allowed(after_ms + (self.slots.shortest_ms() if self.after_end else 1))
 
     def first_allowed(self, at_ms: int) -> int | None:
-        """Return the first slot from `at_ms` on, or None if the schedule has ended."""
+        """Return the first slot at or after `at_ms`, or None if the schedule has ended."""
         at_ms = max(at_ms, self.start_ms or 0)
         slot = self.slots.first_allowed(at_ms) if self.after_end else self.slots.after(at_ms - 1)
         last = MAX_MS if self.end_ms is None else self.end_ms
@@ -54,7 +54,7 @@ class ScheduleTimes:
         return slot_ms + jitter if following is None else min(slot_ms + jitter, following)
 
     def due_slots(self, slot_ms: int, now_ms: int, limit: int) -> list[int]:
-        """Return the last `limit` slots that are due, starting from `slot_ms`, which always counts as due."""
+        """Return the latest `limit` due slots from `slot_ms` onwards. `slot_ms` itself always counts as due."""
         until = now_ms if self.end_ms is None else min(now_ms, self.end_ms)
         found = self._between(slot_ms, until, limit + 1)
         if len(found) > 1 and self.due_ms(found[-1]) > now_ms:
@@ -69,7 +69,8 @@ class ScheduleTimes:
             count = -((first - newest) // every_ms)
             found = [newest - n * every_ms for n in reversed(range(min(count, limit)))]
             return found if count >= limit else [first, *found]
-        # Look back in doubling steps, so that a long outage is cheap.
+        # Search backwards, doubling the range each time, so that a long outage doesn't require listing every missed
+        # slot.
         step_ms = every_ms or _LOOK_BACK_MS
         while True:
             low = max(first, last - step_ms)
@@ -85,7 +86,7 @@ class ScheduleTimes:
 
 @dataclass(frozen=True, slots=True)
 class DueRun:
-    """What a due schedule should do: enqueue an occurrence for each of `slots`, then move to `next_ms` (None: end)."""
+    """The action for a due schedule: enqueue a run for each of `slots`, then advance to `next_ms`, or end if None."""
 
     slots: tuple[int, ...]
     next_ms: int | None

@@ -1,8 +1,8 @@
-"""Computes a schedule's next slot, in Unix ms, from a fixed period or from lines and a time zone.
+"""Computes a schedule's next scheduled time (slot) in Unix ms, from a period or from cron lines and a time zone.
 
 Clock changes are handled as in Debian cron. A line whose minute or hour starts with `*` runs at every real minute that
-matches the wall clock. For other lines, a time skipped in spring runs right after the gap, and a time repeated in
-autumn runs only the first time. An RRULE is of the first kind if its FREQ is HOURLY or shorter.
+matches the wall clock, and so does an RRULE whose FREQ is HOURLY or shorter. For other lines, a time skipped in spring
+runs right after the gap, and a time repeated in autumn runs only the first time.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class PeriodSlots:
 
 @dataclass(frozen=True, slots=True)
 class CronSlots:
-    """The slots of a schedule's stored lines on the wall clock of a zone."""
+    """The scheduled times (slots) that a schedule's cron lines define in a time zone."""
 
     line: str
     zone: tzinfo
@@ -62,14 +62,14 @@ class CronSlots:
 
 @lru_cache(maxsize=4_096)
 def parsed_lines(stored: str) -> tuple[ParsedLine, ...]:
-    """Parse a schedule's stored lines. Raises `InvalidInputError`."""
+    """Parse a schedule's stored cron lines and RRULEs. Raises `InvalidInputError`."""
     lines = stored.split(SEPARATOR)
     return tuple(recurrence_rule(line) if is_rule(line) else cron_line(parse_cron(line)) for line in lines)
 
 
 @lru_cache(maxsize=256)
 def _slot_after(stored: str, tz: tzinfo, at: int) -> int | None:
-    """Return the first slot after `at`. Cached, because many schedules with the same line ask in the same second."""
+    """Return the first slot after `at`. Cached, as many schedules have the same cron line and fire together."""
     first = None
     for line in parsed_lines(stored):
         found = _next_instant(line, tz, at)
@@ -83,7 +83,8 @@ def _shortest_ms(stored: str) -> int:
     line, *others = parsed_lines(stored)
     if others or not isinstance(line, CronLine):
         return _shortest_sampled_ms(stored)
-    # Many schedules differ only in their times of day, so sample the days separately to share the cached result.
+    # Find the shortest gap between matching days separately from the times of day. That result is cached, so schedules
+    # that differ only in their times of day share it.
     between_days_ms = _shortest_sampled_ms(" ".join(["0", "0", *parse_cron(stored).split()[-3:]]))
     times = (*line.times, line.times[0] + between_days_ms // 1_000)
     return min(later - earlier for earlier, later in pairwise(times)) * 1_000
@@ -110,20 +111,20 @@ def _next_instant(line: ParsedLine, tz: tzinfo, at: int) -> int | None:
             return found
         return found if found <= (line.until if line.until_in_utc else instant_of(tz, line.until)) else None
     except (OverflowError, ValueError):
-        return None  # beyond the year 9999
+        return None  # the next slot would be after the year 9999
 
 
 def _next_fixed(line: ParsedLine, tz: tzinfo, at: int) -> int | None:
     wall = _first_wall(line, at + offset_at(tz, at) + 1)
     while wall is not None:
-        if (found := instant_of(tz, wall)) > at:  # can be false while the clock repeats an hour
+        if (found := instant_of(tz, wall)) > at:  # in a repeated hour, a later wall time may be an earlier instant
             return found
         wall = _first_wall(line, wall + 1)
     return None
 
 
 def _first_wall(line: ParsedLine, wall: int) -> int | None:
-    """Return the first wall time at or after `wall` that matches the line."""
+    """Return the first wall-clock time at or after `wall` that matches the cron line or RRULE."""
     today, second = divmod(wall, DAY)
     times = line.times_on(today)
     if times and second <= times[-1]:

@@ -18,16 +18,17 @@ _decode: Final = msgspec.json.Decoder(_Envelope).decode
 def payload_for_slot(
     template: bytes, since_ms: int | None, slot_ms: int, expires_in_ms: int | None = None, *, backfilled: bool = False
 ) -> bytes | None:
-    """Return the template with `slot_ms` added, and `since_ms` and `expires_ms` if there are any.
+    """Return a run's payload: the schedule's template plus `slot_ms` and, if set, `since_ms` and `expires_ms`.
 
-    Returns None if the template is not in our format: those registered by other clients are enqueued unchanged.
+    Returns None if the template is not in our format. Templates from other clients are enqueued unchanged.
     """
     try:
         if _decode(template).v != 1:
             return None
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return None
-    due = ',"at_ms":null,"delay_ms":0' if backfilled else ""  # due when it is sent, not at its slot
+    # A backfilled run is due when it is sent, not at its scheduled time.
+    due = ',"at_ms":null,"delay_ms":0' if backfilled else ""
     since = "" if since_ms is None else f',"since_ms":{since_ms}'
     expires = "" if expires_in_ms is None else f',"expires_ms":{slot_ms + expires_in_ms}'
     # Append at the end, because the last of two duplicate JSON keys wins.

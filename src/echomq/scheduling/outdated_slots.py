@@ -49,7 +49,8 @@ def current_slot(times: ScheduleTimes, slot_ms: int, offset_ms: int | None, now_
         if (table.after(slot_ms) or 0) - slot_ms < step_ms or all(
             table.is_slot(slot_ms + n * step_ms) for n in range(1, 24)
         ):
-            return times.next_slot(min(slot_ms - 1, now_ms))  # a frequent line continues, as in a clock change
+            # A schedule that runs frequently just continues from here, as it does when the clocks change.
+            return times.next_slot(min(slot_ms - 1, now_ms))
     # Take the nearest slot, because older clients store no offset, and a slot in a skipped hour was moved from its
     # nominal time.
     wanted_ms = slot_ms + shift_ms
@@ -62,7 +63,10 @@ def current_slot(times: ScheduleTimes, slot_ms: int, offset_ms: int | None, now_
 
 
 def stored_slot(entry: ScheduleRecord) -> int | None:
-    """Return a record's next slot. For a plain interval, or after an `after_end` run has ended, this is its score."""
+    """Return a schedule's next scheduled time (slot), without jitter.
+
+    For a plain period, or once an `after_end` run has ended, this is the schedule's score in its sorted set.
+    """
     history = entry.history
     if entry.kind is ScheduleKind.REPEAT or (history.slot_ms is None and not history.waits_for):
         return entry.next_ms
@@ -70,7 +74,7 @@ def stored_slot(entry: ScheduleRecord) -> int | None:
 
 
 def timetable_of(entry: ScheduleRecord, definition: ScheduleDefinition) -> Timetable:
-    """Return a record's timetable, even if the record has no next slot to count its interval from."""
+    """Return a schedule's timetable, even if it has no next scheduled time from which to count its period."""
     return Timetable.of(definition, stored_slot(entry) or entry.history.last_slot_ms or definition.start_ms or 0)
 
 
@@ -101,7 +105,7 @@ def corrected(entry: ScheduleRecord, now_ms: int) -> ScheduleRecord:
 def _history_before_clock_jump(
     entry: ScheduleRecord, definition: ScheduleDefinition, now_ms: int
 ) -> ScheduleHistory | None:
-    """Rewind the history after the server's clock has jumped ahead and back. Return None if it has not.
+    """Return a schedule's corrected history if the server's clock has jumped ahead and back, or else None.
 
     The schedule returns to the skipped slots that are in the future again, and `ran_ahead` records the slots that have
     already run.
@@ -118,7 +122,7 @@ def _history_before_clock_jump(
     elif since_ms > latest_ms:
         ran.append((since_ms, min(gap[0] - 1, last_ms) if gap else last_ms))
         floats = definition.every_ms is not None and definition.anchor_ms is None and definition.start_ms is None
-        # An interval that has not started yet keeps its initial delay from the time of registration.
+        # A periodic schedule that has not run yet keeps the same delay before its first run, counted from now.
         slot_ms = slot_ms - since_ms + now_ms if floats and slot_ms and last_ms < 0 else times.next_slot(now_ms)
     elif gap:
         slot_ms = times.next_slot(gap[0] - 1)

@@ -147,7 +147,7 @@ def _days_of_year(days: RuleDays, year: int) -> tuple[int, ...]:
             rrule.rrule(
                 rrule.YEARLY,
                 dtstart=datetime_of(0).replace(year=year),
-                interval=10_000,  # only this year
+                interval=10_000,  # a huge interval limits the rule to this one year
                 wkst=days.week_start,
                 bymonth=days.months or None,
                 byweekno=days.weeks or None,
@@ -161,7 +161,10 @@ def _days_of_year(days: RuleDays, year: int) -> tuple[int, ...]:
 
 @lru_cache(maxsize=512)
 def _times(times: RuleTimes, unit: int, step: int, first: int, positions: tuple[int, ...]) -> tuple[int, ...]:
-    """Return the matching times in a day's periods, which last `unit` seconds and start every `step` from `first`."""
+    """Return the times in one day that match the rule, as seconds since midnight.
+
+    The day's periods last `unit` seconds each. They start at the second `first`, and then every `step` seconds.
+    """
     periods = list(range(first, DAY, step))
     within: tuple[int, ...] = (0,)
     for size, values in zip((3_600, 60, 1), times, strict=True):
@@ -175,7 +178,10 @@ def _times(times: RuleTimes, unit: int, step: int, first: int, positions: tuple[
 
 
 def _at_positions(times: tuple[int, ...], positions: tuple[int, ...], before: int, total: int) -> tuple[int, ...]:
-    """Apply BYSETPOS to `times`. Their period has `total` occurrences, and `before` of them precede `times`."""
+    """Select the `times` at the BYSETPOS `positions`.
+
+    Positions count within a whole period, which has `total` occurrences. `before` of those come before `times`.
+    """
     indexes = {(position - 1 if position > 0 else total + position) - before for position in positions}
     return tuple(times[index] for index in sorted(indexes) if 0 <= index < len(times))
 

@@ -22,7 +22,9 @@ _LOOK_BACK_MS: Final = 3_600_000
 
 @dataclass(frozen=True, slots=True)
 class Timetable:
-    """Slots in Unix ms, without a start, end or jitter. The fields are those of `ScheduleDefinition`.
+    """A schedule's scheduled times (slots) in Unix ms, ignoring its start, end and jitter.
+
+    The fields are those of `ScheduleDefinition`.
 
     Raises `InvalidInputError` if `line` or `exclude` is invalid, or this host lacks the time zone.
     """
@@ -55,7 +57,7 @@ class Timetable:
 
     @property
     def is_plainly_empty(self) -> bool:
-        """Whether exclusion lines cover all the schedule's lines. `after` would search fifty years to find out."""
+        """Whether the exclusions obviously rule out every scheduled time. This saves `after` a fifty-year search."""
         return bool(self.exclude and self._lines) and all(
             isinstance(line, CronLine) and exclusions(self.exclude).cover(line) for line in self._lines
         )
@@ -116,9 +118,10 @@ class Timetable:
         return CronSlots(self.line, self.zone) if self.every_ms is None else PeriodSlots(self.every_ms, self.base_ms)
 
     def _skip_exclusions(self, first_ms: int) -> int | None:
-        """Return the first slot from the slot `first_ms` on that is not excluded.
+        """Return the first slot that is not excluded, starting with the slot `first_ms`.
 
-        Slots can keep landing on excluded times for months, so skip a day if an equivalent day had no allowed slot.
+        Slots can keep landing on excluded times for months. To save work, a day is skipped if a day with the same times
+        and exclusions had no allowed slot.
         """
         slots, tz, excluded = self._slots, self.zone, exclusions(self.exclude)
         searched: dict[int, list[object]] = {}
@@ -157,7 +160,7 @@ def _slot_before(table: Timetable, at_ms: int) -> int:
         if step_ms > at_ms:
             return at_ms
         step_ms *= 2
-    latest_ms = at_ms - 1  # the slot is from `found_ms` to `latest_ms`
+    latest_ms = at_ms - 1  # the wanted slot is between `found_ms` and `latest_ms`
     while (following_ms := first_after(found_ms)) < at_ms:
         middle_ms = (following_ms + latest_ms) // 2
         later_ms = first_after(middle_ms)
@@ -171,7 +174,7 @@ def _first_allowed(exclude: str, tz: tzinfo, at: int) -> int | None:
     try:
         return first_reading(tz, at, exclusions(exclude).first_allowed)
     except (OverflowError, ValueError):
-        return None  # beyond the year 9999
+        return None  # the result would be after the year 9999
 
 
 def is_readable(definition: ScheduleDefinition) -> bool:

@@ -14,8 +14,8 @@ DAY: Final = 86_400
 SEARCH_DAYS: Final = 50 * 366
 """How far to search before concluding that there is no match. 29 February on a given weekday can take forty years."""
 
-_REACH: Final = 2 * DAY
-"""No clock change moves the clock this far."""
+_MAX_CLOCK_CHANGE_S: Final = 2 * DAY
+"""An upper bound, in seconds, on how far a clock change moves the clock."""
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC).replace(tzinfo=None)
 _EPOCH_DAY: Final = _EPOCH.toordinal()
@@ -72,10 +72,10 @@ def first_reading(zone: tzinfo, at: int, first_wall: Callable[[int], int | None]
         if wall is None:
             return None
         found = wall - offset
-        if (changed := next_clock_change(zone, at, min(found, at + 2 * _REACH))) is not None:
+        if (changed := next_clock_change(zone, at, min(found, at + 2 * _MAX_CLOCK_CHANGE_S))) is not None:
             at = changed
-        elif found > at + 2 * _REACH:
-            at = found - _REACH  # clock changes far from both `at` and `found` make no difference
+        elif found > at + 2 * _MAX_CLOCK_CHANGE_S:
+            at = found - _MAX_CLOCK_CHANGE_S  # clock changes far from both `at` and `found` make no difference
         else:
             return found
 

@@ -28,9 +28,11 @@ def slot_for(call: Call[object]) -> int:
 
 
 def first_to_wait(sent: Iterable[Call[object]], unsent: Iterable[tuple[Call[object], bool]]) -> int | None:
-    """Return the index of the first ordered plain command that follows an unanswered writing script in its slot.
+    """Return the index of the first call in `unsent` that must wait for an earlier call's reply, or None.
 
-    If the queue's slot is being migrated, the script is refused. The command has no guard key, so it would run first.
+    That is an ordered plain command that follows an unanswered script which writes to the same hash slot. While a slot
+    is being migrated, the server refuses scripts (because of their guard key) but not plain commands, so the command
+    would overtake the script.
     """
     written: set[int] = set()
     earlier = iter(sent)

@@ -12,7 +12,11 @@ KEEPALIVE: Final = Call("keepalive", (), (), ignored, command="PING")
 """Sent on a quiet subscribed connection, to find out whether it is dead."""
 
 NODE_KEEPALIVE: Final = Call("keepalive", (VERSION,), (), ignored, command="EXISTS")
-"""The keepalive for a cluster. A node that is cut off or removed gets no messages, and answers with CLUSTERDOWN."""
+"""The keepalive call for a cluster's node.
+
+A node that is cut off or removed from the cluster receives no published messages. This call detects that, because such
+a node answers it with CLUSTERDOWN.
+"""
 
 IDLE_S: Final = 5.0
 """After this many idle seconds, ping before the next call, because a proxy may have silently dropped the connection."""
@@ -47,7 +51,7 @@ _READS: Final = frozenset(
 
 
 def is_housekeeping(call: Call[object]) -> bool:
-    """Return whether this is a connector's internal call (keepalive or node lease), not worth making users wait for."""
+    """Return whether this is a connector's internal call (keepalive or node lease), which should not delay users."""
     return call is KEEPALIVE or (bool(call.keys) and call.keys[0].startswith(NODE_PREFIX))
 
 

@@ -86,7 +86,7 @@ async def _as_coroutine(run: Callable[[T], Any], trip: T) -> Any:
 
 
 def each_trip_through(plan: Plan[T], make: Callable[[RoundTrip], Plan[Any]]) -> Plan[T]:
-    """Return the plan with each of its round trips replaced by the plan `make(trip)`, whose result is the answer."""
+    """Wrap a plan so that each of its round trips runs as the plan `make(trip)`, whose result serves as the reply."""
 
     @coroutine
     def submit(trip: RoundTrip) -> Plan[Any]:

@@ -34,7 +34,7 @@ class DefaultTimeout(Enum):
 
 
 DEFAULT: Final = DefaultTimeout.DEFAULT
-"""A module-level alias, which saves an attribute lookup on every call."""
+"""The sentinel for a timeout that was not given. As a module-level name, it saves an attribute lookup per call."""
 
 Timeout: TypeAlias = float | DefaultTimeout | None
 """Seconds to wait for a reply, None for no limit, or `DEFAULT` for the connector's `call_timeout`."""
@@ -165,7 +165,7 @@ class ConnectorOptions:
 
 def check_patience(value: object) -> float:
     if value == float("inf"):
-        return 1e8  # three years: locks and timers don't accept infinity
+        return 1e8  # use three years instead, because locks and timers don't accept infinity
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 <= value < 1e9:
         raise InvalidInputError(
             f"patience={value!r:.200}: a number of seconds, 0 or more, is allowed, as in patience=10"

@@ -7,10 +7,10 @@ from typing import Final
 
 
 def detach_socket(fd: int) -> None:
-    """Release the child's copy of a socket that the parent's event loop objects still refer to.
+    """In a forked child, release a socket that the parent's event loop objects still refer to.
 
-    Closing it through them would change the parent's epoll set, and closing the descriptor would let them close an
-    unrelated file later. So the descriptor is pointed at /dev/null instead.
+    Closing the socket through those objects would change the parent's epoll set. Closing the descriptor directly would
+    let them close an unrelated file later. So the descriptor is redirected to /dev/null instead.
     """
     devnull = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
     os.dup2(devnull, fd, inheritable=False)

@@ -97,7 +97,7 @@ class Sleep:
     reason: str
 
     def given_up(self, address: str) -> NotReadyError:
-        """Build the error for a driver that will not wait any longer."""
+        """Build the error to raise when the connector stops waiting for the server to become ready."""
         return NotReadyError(f"cannot connect to {address}: it is not ready (it says: {self.reason})")
 
 
@@ -157,7 +157,9 @@ def handshake(
     `primary_only`. Raises `ClusterFoundError` for a node of a cluster that is not yet known as one.
     """
     in_cluster = bool(target.cluster_role)
-    wire = 4 if in_cluster else wire or target.wire or native_or_script.DEFAULT  # native commands take no guard key
+    # A cluster always uses scripts (wire version 4), because native commands don't accept the guard key that scripts
+    # need there.
+    wire = 4 if in_cluster else wire or target.wire or native_or_script.DEFAULT
     target = yield from _with_password(target)
     server = yield from _greet(target, name)
     is_primary = server.get(b"role", b"master") == b"master"
@@ -176,7 +178,8 @@ def handshake(
     if version is not None:
         yield from _check_fence(target, fence, version)
     native = native_or_script.native_scripts(target.address, wire, others.pop(0)) if wire != 4 else frozenset[Script]()
-    if version is None:  # set only now, so that a connect that fails for lack of the module leaves no fence
+    # Create a missing fence only now, so that it is not created if the check for native commands fails.
+    if version is None:
         yield from _check_fence(target, fence, version)
     loaded = yield from _load_missing(target, scripts, known)
     if (is_primary or replica) and server_warnings.should_ask(target):
@@ -303,14 +306,14 @@ def _check_greeting(target: Target, hello: Outcome) -> dict[Reply, Reply]:
         advice = "it asks for a password: write it in the URL, as in valkey://user:password@host"
     elif refusal is Refusal.WRONG_PASSWORD:
         advice = f"the password for user {target.user or 'default'!r} is wrong, or the user is disabled"
-        if target.user and not target.password:  # so the user may be a password
+        if target.user and not target.password:  # don't quote the user name, which may really be a password
             advice = "the URL has a user but no password; if that is the password, write a colon first: :password@host"
         if target.password_function is not None:  # the function's next token may be valid
             raise ConnectError(f"{target.address} refuses what the password function gave: {advice}")
     elif refusal in {Refusal.BAD_PROTOCOL, Refusal.UNAUTHENTICATED, *UNKNOWN}:
         advice = f"it does not speak RESP3. {_REQUIREMENT}"
     elif refusal is Refusal.TOO_MANY_CLIENTS:
-        # This is temporary, so it is worth retrying.
+        # Having too many clients is temporary, so raise an error that allows a retry.
         raise ConnectError(f"{target.address} refuses the connection: {text} (its maxclients)")
     else:
         advice = "it does not take our greeting, HELLO 3"

@@ -78,7 +78,10 @@ class NodeLease:
         return max(0.0, self.due - time.monotonic())
 
     def keep(self) -> Plan[None]:
-        """Acquire, renew or replace the node if due. Server and connection errors are logged, never raised."""
+        """Acquire, renew or replace the leased node number, if that is due.
+
+        Server and connection errors are logged, never raised.
+        """
         with self._lock:
             if self._busy or time.monotonic() < self.due:
                 return
@@ -129,7 +132,7 @@ class NodeLease:
         self._warned_all_leased = False
 
     def give_back(self) -> Plan[None]:
-        """Free the node at once, if it is still ours."""
+        """Release the lease on the node number immediately, if this process still holds it."""
         node, self.node = self.node, None
         if node is not None:
             try:
@@ -143,7 +146,10 @@ _registry_lock = threading.RLock()
 
 
 def join(target: Target, user: object) -> NodeLease:
-    """Return the process's lease on `target`. `user` counts as a user until it leaves or is garbage collected."""
+    """Register `user` with the process's lease on `target`, and return the lease.
+
+    The user stays registered until it calls `leave` or is garbage collected.
+    """
     with _registry_lock:
         key = (target.name, target.database)
         lease = _leases.get(key)

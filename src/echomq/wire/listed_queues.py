@@ -1,7 +1,8 @@
 """Tracks which queues a connection has put into the server's index of queues (protocol §2).
 
-The index is in another cluster slot than any queue, so a queue's own scripts cannot write it. The pipeline sends the
-entry ahead of the first call that may create a queue, in the same round trip, and ignores the reply.
+The index is in a different hash slot from every queue, so a queue's own scripts cannot write it. Instead, the pipeline
+sends a call that adds the queue to the index just before the first call that may create the queue. It goes in the same
+round trip, and its reply is ignored.
 """
 
 from __future__ import annotations
@@ -67,6 +68,6 @@ class ListedQueues:
         return None if queue_index.is_temporary(queue) else queue_index.add([(queue, key)])
 
     def on_error(self, refusal: Refusal) -> None:
-        """Forget the indexed queues if the server is refusing writes, as it will have refused recent entries too."""
+        """If the server is refusing writes, forget which queues were indexed, as recent index writes failed too."""
         if refusal in (Refusal.FULL, Refusal.LOADING, Refusal.WRITES_WAIT):
             self.until.clear()

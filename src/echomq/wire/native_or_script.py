@@ -22,8 +22,8 @@ DEFAULT: Final[Wire] = 4
 _WIRES: Final[dict[str, Wire]] = {"4": 4, "6": 6, "auto": "auto"}
 _MAY_DECLINE: Final = frozenset({"claim", "complete_many", "complete_and_claim", "delay", "promote"})
 _DECLINE_REPEATEDLY: Final = frozenset({"claim", "complete_many", "complete_and_claim"})
-_NEED_NOTE: Final = frozenset({"claim", "complete_and_claim", "promote"})
-_NOTE: Final = "knows rests"
+_NEED_VERSION_MARKER: Final = frozenset({"claim", "complete_and_claim", "promote"})
+_VERSION_MARKER: Final = "knows rests"
 _CALLS_AS_SCRIPT: Final = 64
 _MAX_TRACKED: Final = 1_000
 
@@ -64,11 +64,12 @@ def native_scripts(address: str, wire: Wire, answer: Reply | ServerError) -> fro
 
 
 def _is_outdated(script: Script, info: Reply) -> bool:
-    """Whether the command comes from an outdated module, which lacks `_NOTE` in its COMMAND INFO.
+    """Whether a native command comes from an outdated module, which lacks `_VERSION_MARKER` in its COMMAND INFO.
 
-    Such a command would ignore a lane's rest, and possibly `plans` or a priority.
+    Such a command would ignore the time that a lane must sit out (its rest), and possibly the schedules in `plans` or a
+    job's priority.
     """
-    return script.name in _NEED_NOTE and _NOTE not in repr(info)
+    return script.name in _NEED_VERSION_MARKER and _VERSION_MARKER not in repr(info)
 
 
 class ScriptPreference:

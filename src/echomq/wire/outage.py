@@ -25,7 +25,7 @@ def is_outage(error: BaseException | None) -> bool:
 
 
 class Outage:
-    """A run of failures with no success in between."""
+    """A series of failed attempts to use a server, with no success in between."""
 
     def __init__(self) -> None:
         self._since = self._failed_at = _NEVER
@@ -62,7 +62,10 @@ class Reachability(Outage):
         """Whether a primary was ever reached. From then on a replica is refused."""
 
     def record_target(self, target: Target) -> None:
-        """Record a connect's target. If Sentinels gave the address, the URL is right even if the server is down."""
+        """Record the server that is about to be connected to.
+
+        If Sentinels supplied its address, the URL is known to be right even if the server is down.
+        """
         self._has_answered |= target.service is not None
 
     def record_connect(self, *, replica: bool) -> None:
@@ -80,7 +83,7 @@ class Reachability(Outage):
                 self._timed_out_at = self._failed_at
 
     def may_be_wrong_address(self, options: ConnectorOptions) -> bool:
-        """Return whether `patience` does not apply, because no server has ever answered."""
+        """Return whether no server has ever answered, so that the address may be wrong and `patience` is ignored."""
         return options.patience is not None and not self._has_answered
 
     def connect_s(self, options: ConnectorOptions) -> float:

@@ -59,7 +59,10 @@ from echomq.wire.resp import NOT_YET, Answer, ErrorReply, HiredisError, Push, pa
 from echomq.wire.server_limits import Limits, too_large
 
 _MAX_SENDS: Final = 3
-"""A script that is still unknown after this many sends is being flushed as fast as we load it."""
+"""The most times that a call is sent while its script is missing.
+
+If the script is still missing after that, it is being flushed as fast as we load it.
+"""
 
 _ALL: Final = object()
 
@@ -180,12 +183,14 @@ class Pipeline(Generic[S]):
 
     def __init__(self) -> None:
         self._reader = reader()
-        self._unproven: dict[str, object] = {}  # by queue: the script of a sent call that may need resending
+        # For each queue, the script of an unanswered call that may have to be resent.
+        self._unproven: dict[str, object] = {}
         self._preference = native_or_script.ScriptPreference()
+        # The scripts that are known to work on this connection: first as Lua scripts, then as native commands.
         self._proven: tuple[set[Script | None], set[Script | None]] = (
             {None},
             {None},
-        )  # known to work: scripts, commands
+        )
         self._load_errors: dict[str, str] = {}
         self._send_counts: dict[PendingCall[S], int] = {}
         self._bytes_left = 0
@@ -215,19 +220,20 @@ class Pipeline(Generic[S]):
         self.pushes: list[list[Reply]] = []
         """Pushes from the server, for the connection to collect."""
         self.broken = ""
-        """Why the stream cannot be read any further."""
+        """The reason why no more replies can be read from the connection, or an empty string."""
 
     def apply_terms(self, terms: ConnectionTerms) -> None:
         """Apply the result of the handshake."""
         self.limits, self.native, self.falls_back = terms.limits, terms.native, terms.falls_back
         self._greeted, self.replica, self.primary = True, terms.replica, terms.primary
         self._in_cluster = self.listed.is_left_to_router = terms.in_cluster
-        if not terms.replica:  # on a replica, `is_ready` must not let a write skip `take`
+        # On a replica, mark no script as working. Otherwise `is_ready` would let a write bypass the check in `take`.
+        if not terms.replica:
             self._proven[False].update(terms.loaded)
 
     @property
     def keepalive(self) -> Call[None]:
-        """The call that tests a quiet subscribed connection."""
+        """The call that checks whether an idle pub/sub connection is still alive."""
         return NODE_KEEPALIVE if self._in_cluster else KEEPALIVE
 
     def reason_to_leave(self) -> str:
@@ -272,7 +278,7 @@ class Pipeline(Generic[S]):
             unproven.clear()
         elif self.to_resend or self.full:
             return b""
-        if self._in_cluster and (front := self._before_first_to_wait(unsent)) is not None:
+        if self._in_cluster and (front := self._take_leading_calls(unsent)) is not None:
             data, self.full = self._take_only(front), True
             unsent.extendleft(reversed(front))
             return data if sent else self._take_only(unsent)
@@ -322,8 +328,8 @@ class Pipeline(Generic[S]):
     _take_only = take
     """This class's `take`, without the commands that a subclass's override adds to a round trip."""
 
-    def _before_first_to_wait(self, unsent: deque[PendingCall[S]]) -> deque[PendingCall[S]] | None:
-        """Take the calls that may go to a cluster's node now, or return None if all may."""
+    def _take_leading_calls(self, unsent: deque[PendingCall[S]]) -> deque[PendingCall[S]] | None:
+        """Pop and return the leading calls that may be sent to a cluster's node now, or return None if all may be."""
         earlier = (entry.call for calls in (self.sent, self.to_resend) for entry in calls)
         count = first_to_wait(earlier, ((entry.call, entry.ordered) for entry in unsent))
         return None if count is None else deque(unsent.popleft() for _ in range(count))
@@ -388,7 +394,7 @@ class Pipeline(Generic[S]):
                 if entry.waiter is not None:
                     done.append((entry, reply))
         except (HiredisError, TypeError) as error:
-            # TypeError: a map or set whose members cannot be hashed.
+            # The parser raises TypeError for a RESP map or set whose members cannot be hashed.
             self.broken = f"the server's reply cannot be read ({error})"
         if self.outage and not self.turned_away and any(not isinstance(answer, ErrorReply) for _, answer in done):
             self.outage = None
@@ -415,7 +421,8 @@ class Pipeline(Generic[S]):
             if refusal is Refusal.LEFT_TO_SCRIPT:
                 self._preference.record_declined(entry.call)
             elif self.falls_back and refusal in {Refusal.NATIVE_DENIED, *UNKNOWN}:
-                # A user who is denied one command may still run the others. An unknown one means the module is gone.
+                # If an ACL denies one native command, keep using the others. If a command is unknown, the module has
+                # been unloaded, so use none of them.
                 self.native = frozenset() if refusal in UNKNOWN else self.native - {script}
             else:
                 return True
@@ -456,14 +463,14 @@ class Pipeline(Generic[S]):
         return entry.ordered and self._unproven.get(native_or_script.queue_of(entry.call), script) is not script
 
     def _mark_unproven(self, entry: PendingCall[S]) -> None:
-        """Hold back the call's queue until it is answered, except for calls that use the same script."""
+        """Make later calls to this call's queue wait for its reply, except for calls that use the same script."""
         script = entry.call.script
         if entry.ordered and entry.call.keys:
             all_wait = entry.native and script in native_or_script.may_need_script()
             self._unproven.setdefault(native_or_script.queue_of(entry.call), _ALL if all_wait else script)
 
     def _mark_proven(self, entry: PendingCall[S]) -> None:
-        """Record that the script or command works, unless it is a command that sometimes declines."""
+        """Record that the call's script or native command works, unless it is a command that declines some calls."""
         script = entry.call.script
         if not (entry.native and script in native_or_script.may_need_script()):
             self._proven[entry.native].add(script)

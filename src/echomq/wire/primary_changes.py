@@ -17,7 +17,7 @@ class Primary:
     demoted: bool = False
     """Whether the server has refused a write because it is a replica."""
     replaced: bool = False
-    """Whether the address has led to a primary since the demotion."""
+    """Whether a connection to the same address has reached a primary since this server was demoted."""
 
 
 _by_address: Final[dict[str, Primary]] = {}

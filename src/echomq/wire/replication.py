@@ -6,8 +6,9 @@ calls gather for the next round trip. If too few replicas answer, the replies st
 `WAIT` covers the connection's last write and everything before it. A repeated call whose first attempt took effect
 writes nothing, so a small dummy write is sent before the `WAIT`.
 
-A claim that found jobs is held too, or a schedule's slot could run here and be fired again by the next primary. It
-never fails, though: after a third of the lease it returns `UnconfirmedClaims`, and a worker hands these jobs back.
+The reply to a claim that found jobs is held too. Otherwise a schedule's run could start here and be created again by
+the next primary. A held claim never fails, though: after a third of the lease it returns `UnconfirmedClaims`, and the
+worker hands these jobs back.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ REMEMBER_IDS_MS: Final = 120_000
 """With replicas, a completed job's id stays taken at least this long, so that its send can be repeated."""
 
 _REPEATED_BY_WORKERS: Final = frozenset({"complete", "complete_many", "flow_deliver", "enqueue_owed_callback"})
-"""Scripts that get only one `WAIT`, because a worker's other calls queue behind them."""
+"""Scripts whose replies are held for only one `WAIT`, because a worker's other calls queue behind them."""
 
 _CLAIMS: Final = frozenset({"claim", "claim_for_batches"})
 """Scripts that wait for replicas only if they have claimed jobs."""
@@ -59,10 +60,10 @@ REPLICATED: Final = _REPEATED_BY_WORKERS | {
     "flow_add",
     "flow_add_rest",
     "flow_build",
-    # These two find the children that an earlier run added.
+    # The next two scripts look up the children that an earlier run of a job added.
     "flow_existing_children",
     "flow_recorded",
-    "memo_load",  # it decides whether a signal has timed out
+    "memo_load",  # this script decides whether a wait for a signal has timed out
     "memo_put",
     "signal",
     "signal_again",
@@ -79,13 +80,13 @@ REPLICATED: Final = _REPEATED_BY_WORKERS | {
     "repeat_register",
     "repeat_upsert",
     "repeat_cancel",
-    # Each step of a schedule's move relies on the previous step, which ran on another node.
+    # Moving a schedule takes several calls, and each relies on the previous one, which ran on another node.
     "cron_rename",
     "declared_write",
     "copy_write",
-    "complete_and_claim",  # a worker sends the two calls separately instead
+    "complete_and_claim",  # with replicas, a worker completes and claims in separate calls instead
 }
-"""The scripts that wait for replicas. Lease and upkeep scripts don't, because a new primary redoes any it missed."""
+"""The scripts that wait for replicas. Lease and upkeep scripts don't, as their work is redone after a failover."""
 
 _WAIT_S: Final = 1.0
 _WRITE: Final = "#!lua flags=allow-oom\nredis.call('SET', KEYS[1], '') return redis.call('DEL', KEYS[1])"
@@ -179,7 +180,10 @@ class ReplicatedPipeline(Pipeline[S]):
         return data + self._wait.packed
 
     def _append(self, call: Call[object], behind: PendingCall[S]) -> PendingCall[S]:
-        """Add an internal call with the waiter and timeout of `behind`, so that the connector sees who is waiting."""
+        """Append an internal call that shares the waiter and timeout of `behind`.
+
+        This lets the connector see which caller is waiting for the internal call.
+        """
         self.sent.append(entry := PendingCall(call, behind.waiter, pack(call), behind.timeout, behind.deadline))
         return entry
 
@@ -212,7 +216,7 @@ class ReplicatedPipeline(Pipeline[S]):
         self._failed_writes = self._failed_writes + 1 if isinstance(answer, ErrorReply) and self._held else 0
         if self._failed_writes and _is_forbidden(answer):
             self._overdue = answer
-        elif self._failed_writes > 1:  # the first failure may be due to a moved queue's key
+        elif self._failed_writes > 1:  # tolerate one failure, as the dummy write's queue may have moved to another node
             self.broken = f"it cannot wait for its replicas: {answer!s}"
 
     def _on_wait(self, answer: Answer) -> list[PendingCall[S]]:

@@ -39,9 +39,10 @@ _LISTEN_S: Final = 10.0
 _TRUST_EPOCH_S: Final = 5.0
 """An epoch that no Sentinel has reported for this long is forgotten, because newly set up Sentinels count from 0."""
 _HINTS: Final = ("+switch-master", "+promoted-slave")
-"""The channels that hint at a failover.
+"""The Sentinel pub/sub channels that indicate a failover.
 
-The Sentinel that leads it announces the promotion at once, but the switch only when all replicas have followed.
+The Sentinel that leads a failover publishes `+promoted-slave` at once, but `+switch-master` only when all replicas
+follow the new primary.
 """
 
 
@@ -66,7 +67,7 @@ class PrimaryReport:
 
     @property
     def is_settled(self) -> bool:
-        """Whether the Sentinel sees a working primary at this address. If not, another may know the new primary."""
+        """Whether the Sentinel sees a working primary at this address. If not, other Sentinels may know better."""
         return not {"s_down", "o_down", "disconnected", "slave"}.intersection(self.flags)
 
 
@@ -109,11 +110,13 @@ class SentinelConnection:
 
     def report(self, name: str) -> PrimaryReport:
         """Ask where the primary of the service `name` is."""
-        # In this order, a failover in between cannot pair the old address with the new epoch.
+        # Read the epoch before the address, so that a failover in between cannot pair the old address with the new
+        # epoch.
         state, place = self._ask(("SENTINEL", "MASTER", name), ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name))
         match place:
             case [bytes(host), bytes(port)] if port.isdigit():
-                # During a failover, the state is still that of the old primary.
+                # During a failover, `state` still describes the old primary, so use its flags only if the addresses
+                # match.
                 is_same = (_text(state, b"ip"), _text(state, b"port")) == (host.decode(), port.decode())
                 flags = [*_text(state, b"flags").split(","), _text(state, b"role-reported")] if is_same else []
                 return PrimaryReport((host.decode(), int(port)), int(_text(state, b"config-epoch") or 0), flags)
@@ -188,7 +191,7 @@ class PrimaryFinder:
         on_fork(self, type(self).after_fork)
 
     def _reset(self) -> None:
-        self._lock = threading.RLock()  # a signal handler may connect while this thread does
+        self._lock = threading.RLock()  # reentrant: a signal handler may connect while this thread is connecting
         self._users: WeakSet[object] = WeakSet()
         self._followers: WeakSet[Follower] = WeakSet()
         self._listener: threading.Thread | None = None
@@ -200,7 +203,7 @@ class PrimaryFinder:
             self._socket.close()
         self._reset()
 
-    # Querying
+    # Methods that ask the Sentinels for the primary's address
 
     def find(self, user: object) -> tuple[str, int]:
         """Return the primary's host and port, and register `user` until it is released or garbage collected."""
@@ -289,7 +292,7 @@ class PrimaryFinder:
                 self._followers.discard(connection)
                 connection.leave("the Sentinels have chosen another primary")
 
-    # Listening
+    # Methods that run and stop the thread that listens for failovers
 
     def release(self, user: object) -> None:
         """Remove a user. The listener thread stops when the last user is removed."""

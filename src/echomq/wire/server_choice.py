@@ -85,7 +85,7 @@ def primary_finder(service: Service) -> PrimaryFinder:
     if service not in _finders:
         from echomq.wire.sentinels import PrimaryFinder
 
-        _finders.setdefault(service, PrimaryFinder(service))  # another thread may have been first
+        _finders.setdefault(service, PrimaryFinder(service))  # another thread may have added one meanwhile
     return _finders[service]
 
 
@@ -144,7 +144,8 @@ class ServerChoice:
         self._found_home: os.PathLike[str] | None = None
         # Parse now, so that an invalid URL fails on the line that gives it.
         self.target = target = None if url is None else self._target_of(url)
-        # Load now what connecting needs: the first send may come from a signal handler or finalizer that cannot import.
+        # Import the modules needed for connecting now. The first send may come from a signal handler or finalizer,
+        # where imports can fail.
         if target is None:
             with suppress(EmbeddedServerError):
                 _embedded_class()
@@ -220,7 +221,7 @@ def _checked_password(password: str | PasswordFunction | None) -> str | Password
     return password
 
 
-# The embedded server
+# Functions that select and describe the embedded server
 
 
 def embedded_source(

@@ -42,7 +42,7 @@ class Limits:
 
 
 def should_ask(target: Target) -> bool:
-    """Return whether to send `QUESTION`. Once a user has been refused, this process does not ask again."""
+    """Return whether to query the server's limits. If the server has refused this user once, it is not asked again."""
     return (target.address, target.user) not in _silent
 
 

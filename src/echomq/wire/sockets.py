@@ -38,7 +38,7 @@ def tune(sock: Tunable) -> None:
     """Send small calls without delay, and detect a vanished peer in about ten seconds even when idle."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # its name on macOS
+    idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # macOS uses the second name
     for name, value in ((idle, _IDLE_S), ("TCP_KEEPINTVL", _PROBE_INTERVAL_S), ("TCP_KEEPCNT", _PROBES)):
         option = getattr(socket, name, None)
         if isinstance(option, int):
@@ -116,7 +116,7 @@ def is_tls_timeout(error: Exception) -> bool:
 def shut_down(sock: socket.socket) -> None:
     """Wake any thread that is waiting on the socket, and make further use of it fail."""
     with suppress(OSError):
-        # An SSLSocket's own method first switches TLS off, while another thread may be writing.
+        # Bypass `SSLSocket.shutdown`, which first switches TLS off even though another thread may be writing.
         socket.socket.shutdown(sock, socket.SHUT_RDWR)
 
 

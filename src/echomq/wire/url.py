@@ -161,7 +161,7 @@ class Target:
     connect_timeout: float | None = None
     call_timeout: float | None = None
     other_hosts: tuple[tuple[str, int], ...] = ()
-    """The URL's hosts and ports after the first, or all of them if this is a node that a cluster has announced."""
+    """The URL's hosts and ports after the first. For a node that a cluster has announced, all of the URL's hosts."""
     service: Service | None = None
     """The Sentinel service, if any. Until the Sentinels are queried, `host` and `port` are those of the first one."""
     password_function: PasswordFunction | None = field(default=None, repr=False, hash=False)
@@ -251,7 +251,7 @@ def _split(url: str, scheme: str, shown: str) -> tuple[SplitResult, list[tuple[s
             places = (urlsplit(f"//{host.strip()}") for host in re.split("[,;]", listed))
             hosts += ((unquote(place.hostname or ""), place.port) for place in places)
     except ValueError:
-        # The error's own text may hold a piece of the password.
+        # Don't include the original error, because its text may contain part of the password.
         raise InvalidInputError(f"{shown!r} is not a server's URL: host or port cannot be read ({_ENCODE})") from None
     stated = [set(values) - {"", "/"} for values in zip(*urls, strict=True)]
     if any(len(values) > 1 for values in stated):

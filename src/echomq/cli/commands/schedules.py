@@ -216,7 +216,7 @@ def _run_now(conn: Connector, queue: str, name: str) -> tuple[dict[str, object],
         job_id, _, duplicate = conn.run(run_now(ScheduleStore(queue), name))
         if duplicate:
             raise NotNowError(f"schedule {name!r} of queue {queue!r} has an unfinished job with its key: {job_id}")
-    else:  # registered by another client
+    else:  # the schedule was registered by a different client library
         template = conn.run(schedule_view.template(queue, name, cron=found.kind is ScheduleKind.CRON))
         if template is None:
             raise NotNowError(f"schedule {name!r} of queue {queue!r} has no template: there is nothing to run")

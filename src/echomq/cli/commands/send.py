@@ -160,7 +160,8 @@ def send(
     _check_flags(when, timing, period)
     with _load(target, url, wire, imports) as mq:
         function = _job_named(mq, job_name)
-        max_payload = mq.max_payload if mq.codecs.first is None else MAX_PAYLOAD  # a codec may compress
+        # A codec may compress the payload, so the app's size limit applies to the raw arguments only without codecs.
+        max_payload = mq.max_payload if mq.codecs.first is None else MAX_PAYLOAD
         args, kwargs = parse_arguments(function.arguments, words, arg_files or (), max_payload)
         zone = zone_of(cron, tz, mq.tz)
         job = function.options(
@@ -247,7 +248,7 @@ def _meta(words: list[str]) -> dict[str, object]:
 
 
 def _catch_up(text: str | None) -> CatchUpOption | None:
-    if text is None or text == "one":  # the default
+    if text is None or text == "one":  # "one" is the default catch-up policy
         return None
     if text == "skip":
         return "skip"

@@ -32,7 +32,7 @@ class Listing:
     files: list[ListedFile] = field(default_factory=list)
     links: int = 0
     special: int = 0
-    """Pipes, sockets and devices."""
+    """The number of pipes, sockets and devices that were skipped."""
     left_out: list[str] = field(default_factory=list)
     """Folders that were skipped because they hold the embedded server's data."""
     unreadable: list[str] = field(default_factory=list)
@@ -58,8 +58,8 @@ def list_files(
 ) -> Listing:
     """List the regular files under `root` in a stable order, without following links.
 
-    Folders named in `without` are skipped silently. Real paths in `own` are skipped and reported. Raises `OSError` if
-    `root` itself cannot be listed.
+    Folders named in `without` are skipped silently. Folders whose real paths are in `own` are skipped and recorded in
+    the listing. Raises `OSError` if `root` itself cannot be listed.
     """
     listing = Listing(os.path.realpath(root))
     kept_out = frozenset(own)

@@ -17,7 +17,10 @@ import msgspec
 
 
 class RecordKind(Enum):
-    """The outcome of a run. The first four are final: each file should get exactly one of them."""
+    """The outcome of a demo job's run.
+
+    `HASHED`, `RAN`, `GONE` and `UNREADABLE` are final: each file should get exactly one record of these kinds.
+    """
 
     HASHED = "hashed"
     RAN = "ran"

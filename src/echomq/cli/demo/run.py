@@ -138,7 +138,7 @@ class _Run:
         return not self.check.waiting and counts.dead > 0 and self.check.runs[RecordKind.TICK] >= OCCURRENCES
 
     def _await(self, reached: Callable[[Counts], bool]) -> None:
-        """Poll until `reached`. Raise `_GivenUp` if the worker exits or the queue stalls."""
+        """Poll the counts until `reached` returns True. Raise `_GivenUp` if the worker exits or the queue stalls."""
         moved, moved_s, idle = self.check.moved, time.monotonic(), False
         while not reached(counts := self._poll()):
             if (code := self.worker.poll()) is not None:

@@ -144,7 +144,7 @@ def _own_keys(scene: ScenarioQueue) -> None:
             try:
                 answer = scene.target.conn.run(replace(call, keys=names))
             except ServerError as error:
-                # It is also acceptable for the server itself to refuse such keys, for all users or only for this user.
+                # The server itself may refuse these keys, because of an ACL or as a cross-slot call. That passes too.
                 if not (is_denied(error) or refusal_of(error) is Refusal.CROSS_SLOT):
                     wanted = "ERR EMQ.ENQUEUE first key must begin with emq:{queue}:"
                     scene.expect(f"the refusal under {base}", error.reply, wanted)

@@ -1,4 +1,4 @@
-"""Native commands and their scripts (protocol §5): which each wire version uses, and falling back to the script."""
+"""Native commands (protocol §5): when they are used instead of Lua scripts, and the fallback to the scripts."""
 
 from __future__ import annotations
 

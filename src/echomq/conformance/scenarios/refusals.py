@@ -86,7 +86,7 @@ def _mode_and_due(scene: ScenarioQueue) -> None:
             scene.expect_refused(_with_arg(call, at, mode), _MODE.format(name))
         for value in _BAD_TIMES:
             scene.expect_refused(_with_arg(call, at + 1, value), _DUE.format(name))
-        # In mode "in", adding the current time exceeds the maximum.
+        # This delay is valid by itself, but adding the current time (mode "in") takes it over the maximum.
         scene.expect_refused(_with_arg(call, at + 1, 2**53 - 1), _DUE.format(name))
 
 
@@ -181,7 +181,8 @@ def _server_full(scene: ScenarioQueue) -> None:
     scene.expect("admissions that go on", [name for name in _ADMIT if allowed.get(name, False)], [])
     scene.expect("what would be refused", [name for name in _ALLOWED_WHEN_FULL if not allowed.get(name, True)], [])
     unflagged = [script.name for script in registered() if not script.source.startswith("#!lua")]
-    # The queue index scripts catch a refused write themselves, which they could not do if they declared flags.
+    # The queue index scripts are exempt. They catch a refused write themselves, which they could not do if they
+    # declared script flags.
     scene.expect("scripts without flags", [name for name in unflagged if not name.startswith("queue_index_")], [])
 
 

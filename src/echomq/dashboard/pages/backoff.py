@@ -37,7 +37,8 @@ _PICTURE: Final = """<div id="curve" data-curve="{curve}">
 class _Curve:
     """A backoff policy in the form that backoff.js expects.
 
-    `waits` holds the delays in ms, without jitter. `own` repeats them for a custom policy that has no formula.
+    `waits` holds the delays in ms, without jitter. For a custom policy that has no formula, `own` holds the same
+    delays.
     """
 
     tries: int

@@ -147,7 +147,7 @@ def _filter(group: FailureInfo, chosen: dict[str, str]) -> dict[str, object]:
 
 
 def _retrying_filter(group: FailureInfo, chosen: dict[str, str]) -> dict[str, object]:
-    """Return the URL filter for a group's retrying jobs. It drops `since`, as they count whenever they were sent."""
+    """Return the URL filter for a group's retrying jobs. It omits `since`, as retrying jobs of any age are counted."""
     return {"state": "failing", **_filter(group, chosen | {"since": ""})}
 
 

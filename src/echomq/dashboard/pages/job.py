@@ -32,7 +32,7 @@ _MAX_SHOWN_BYTES: Final = 4 << 20
 """The largest payload or result to display, in bytes. For a larger one, only the size is shown."""
 _MAX_EXPANDED_CHARS: Final = 5_000
 _RUN_NOW: Final = {"": "Run now", "sleep": "End its sleep now", "signal": "Go on without the signal"}
-"""The label of the "run now" button for each kind of wait. A gather has none, since only its children can end it."""
+"""The label of the "run now" button for each kind of wait. A gather has no button: only its children can end it."""
 
 
 def page(visit: Visit) -> Page:
@@ -116,7 +116,8 @@ def _cause(visit: Visit, job: JobInfo) -> Html:
 
 def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
     if job.state is State.DEAD:
-        in_flow = seen.failed.total or (seen.job.parent and not seen.may_fail)  # a retry may include other jobs
+        # Retrying a job in a flow may retry other jobs too, so it needs a confirmation.
+        in_flow = seen.failed.total or (seen.job.parent and not seen.may_fail)
         yield page_parts.job_button(visit, "Run again", "ask" if in_flow else "act", "retry", job)
     if send_again.why_not(seen) is None:
         yield page_parts.job_button(visit, "Send again", "ask", "resend", job)

@@ -25,8 +25,8 @@ _COLUMNS: Final = {"Schedule": "name", "When": "full typed", "Next run": "", "La
 
 def page(visit: Visit) -> Page:
     text, needed = visit.param("name").casefold(), (visit.number("page") or 1) * page_parts.ROWS
-    # Search a brief listing only if some queue has many schedules. Otherwise other pages have already read the full
-    # records.
+    # To search by name, read a brief listing (without full records) only if some queue has many schedules. Otherwise
+    # use the full records, which other pages have already read.
     is_brief = bool(text) and any(queue.schedules > page_parts.ROWS for queue in shared_reads.queues(visit))
     found, total = shared_reads.recurring(visit, brief=is_brief) if text else shared_reads.recurring(visit, needed)
     if not total and not visit.queue:

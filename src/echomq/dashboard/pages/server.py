@@ -18,7 +18,7 @@ from echomq.protocol.errors import ServerError
 from echomq.wire.server_warnings import INSTEAD_OF_APPENDONLY, QUESTIONS, WITHOUT_CONFIG, parse_info, risks_of_loss
 
 _Reading: TypeAlias = tuple[str, dict[str, str], dict[Reply, Reply] | None]
-"""A primary's `Call.home`, its INFO fields, and its settings (None if it denies CONFIG)."""
+"""One primary's routing key (`Call.home`), INFO fields and settings (None if it denies CONFIG)."""
 
 
 def page(visit: Visit) -> Page:

@@ -20,7 +20,7 @@ from echomq.protocol.replies import as_int, as_list, text_of
 
 
 def facts(visit: Visit, home: str) -> Iterator[tuple[str, object, str]]:
-    """Yield (label, value, explanation) rows for the primary of `home`.
+    """Yield (label, value, explanation) rows for the primary that stores the key `home`.
 
     The row for the slowest command is omitted if the server denies SLOWLOG.
     """

@@ -1,4 +1,4 @@
-"""The dashboard's permissions. It creates no table."""
+"""The migration that adds the dashboard's permissions. It creates no table."""
 
 from django.db import migrations, models
 

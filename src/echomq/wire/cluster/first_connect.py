@@ -46,6 +46,7 @@ def _check_fence(slots: SlotMap, options: ConnectorOptions, moves: int) -> None:
         home.record_failed_connect(error, began, options)
         if isinstance(error, PERMANENT_ERRORS):
             raise
-        raise NotReadyError(str(error)) from error  # the URL is right, and a replica may take over
+        # The cluster was reached and a replica may take over from the home node, so report the error as temporary.
+        raise NotReadyError(str(error)) from error
     else:
         home.record_connect(replica=False)

@@ -27,11 +27,11 @@ class NodeState(Reachability):
 
     def __init__(self, target: Target, *, announced: bool) -> None:
         super().__init__()
-        self._has_answered = self._was_connected = True  # the cluster has already answered
+        self._has_answered = self._was_connected = True  # the cluster was reached, so its URL is known to be right
         self.never_reached = announced
         self.target = replace(target, cluster_role="node")
         self.refusing: Outage | None = None
-        """Set while the node temporarily refuses calls for all of its slots."""
+        """The current outage while the node temporarily refuses calls for all of its hash slots, otherwise None."""
         self.asked_at = self.troubled_at = float("-inf")
         """When the node was last asked for the slot map, and when it was last found to be down or cut off."""
 

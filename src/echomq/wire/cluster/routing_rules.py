@@ -41,7 +41,10 @@ from echomq.wire.resp import pack
 S = TypeVar("S", bound=ReplyTarget)
 
 HOME_WAIT_S: Final = 0.25
-"""How long a call waits for the preceding housekeeping call on the home node, which may be down."""
+"""How long a call waits for a housekeeping call that precedes it.
+
+Housekeeping runs on the home node, which stores the keys that all queues share, and that node may be down.
+"""
 
 _MOVED_AGAIN_S: Final = 0.01
 _MAX_PAUSE_S: Final = 0.2
@@ -76,7 +79,8 @@ class RoutingRules:
         slot = self._slots.healthy_slot() if _any_node_answers(call) else slot_for(call)
         if call is SLOT_RANGES:
             call = replace(call, decode=self._read_ranges)
-        elif not (call.command == "SCAN" and self._slots.has_one_primary):  # a hosted service may refuse it in a script
+        # Don't wrap SCAN in a script if there is only one primary, because a hosted service may refuse that.
+        elif not (call.command == "SCAN" and self._slots.has_one_primary):
             call = guarded(call)
         entry = RoutedCall(call, waiter, pack(call), timeout, ordered=ordered)
         entry.slot = slot
@@ -123,7 +127,10 @@ def _any_node_answers(call: Call[object]) -> bool:
 
 
 def _record_outage(node: NodeState, refusal: Refusal | None, now: float) -> Outage:
-    """Return the outage against which the call's patience is counted. A moving slot is not an outage of its node."""
+    """Record a refusal, and return the `Outage` that limits how long the call keeps retrying.
+
+    A hash slot that is being migrated does not count as an outage of its node.
+    """
     if refusal is None:
         return node
     if refusal in NOT_HERE | HALF_MOVED:

@@ -30,7 +30,10 @@ from echomq.wire.url import Target
 _log: Final = logging.getLogger("echomq")
 
 AskOnce: TypeAlias = Callable[[Target, Handshake, ConnectorOptions, Sequence[Call[object]]], list[object]]
-"""Connects, runs the calls and closes. It blocks, so the async connector reads the map in a thread."""
+"""A function that connects, runs the calls and disconnects.
+
+It blocks, so the async connector reads the slot map in a thread.
+"""
 
 SLOTS: Final = 16_384
 REFRESH_EVERY_S: Final = 0.1
@@ -56,8 +59,8 @@ class SlotMap:
         self._options = options
         self._seeds = [NodeState(seed, announced=False) for seed in target.seeds()]
         self._nodes = {seed.target.address: seed for seed in self._seeds}
-        self._members: dict[tuple[str, int], NodeState] = {}  # by announced host and port
-        self._reached_as: dict[str, NodeState] = {}  # by node id
+        self._members: dict[tuple[str, int], NodeState] = {}  # the nodes, by announced host and port
+        self._reached_as: dict[str, NodeState] = {}  # nodes that are reached at the URL's address, by node id
         self._ranges: Sequence[SlotRange] = ()
         self._uses_hostnames = False
         self._warned = False
@@ -70,7 +73,7 @@ class SlotMap:
 
     @property
     def home(self) -> NodeState:
-        """The primary that has the fence."""
+        """The home node: the primary that stores the fence and the other keys that all queues share."""
         return self.owners[HOME_SLOT]
 
     @property
@@ -89,7 +92,9 @@ class SlotMap:
         """Apply `MOVED slot host:port`, and return the slot."""
         slot, address = decode_refusal(reply)[1].split()
         host, _, port = address.rpartition(":")
-        if sender in self._reached_as.values():  # the URL's address doesn't always lead to the primary
+        # If the node at the URL's address sent MOVED, that address doesn't always lead to the primary, so switch to the
+        # primary's announced address.
+        if sender in self._reached_as.values():
             self._reached_as = {}
             self.record_ranges(self._ranges, sender)
         node = self._members.get((host, int(port)))
@@ -176,7 +181,7 @@ class SlotMap:
         if not isinstance(ranges, EchoMQError):
             self._use_answer(node, cast("list[SlotRange]", ranges), own_id)
             return
-        self.owners = [node] * SLOTS  # MOVED replies will correct this
+        self.owners = [node] * SLOTS  # without a map, send everything to this node and follow its MOVED replies
         if isinstance(ranges, ServerError) and refusal_of(ranges) in DENIED and not self._warned:
             self._warned = True
             _log.warning("%s: failovers may be missed: %s%s", target.address, ranges.reply, acl_advice(target))
@@ -217,4 +222,4 @@ class SubscriptionSource:
         return self._slots.refresh(prefer).target
 
     def release(self) -> None:
-        """Nothing to do."""
+        """Do nothing, because this source holds no resources."""

@@ -46,7 +46,7 @@ class ConnectionOwner(Protocol):
         ...
 
     def on_lost(self, connection: AsyncConnection) -> None:
-        """Called when the connection is lost. Calls that never ran are in its `unsent`."""
+        """Called when the connection is lost. `connection.unsent` holds the calls that never ran."""
         ...
 
 
@@ -91,7 +91,7 @@ class AsyncConnection(asyncio.Protocol):
         except OSError as error:
             raise ConnectError(f"cannot connect to {address}: {error.strerror or error}") from error
         except DisconnectedError as error:
-            # A full server closes the connection at once, and its error message may never reach us.
+            # A server at its client limit closes the connection at once, and its error message may never reach us.
             raise ConnectError(
                 f"cannot connect to {address}: it closed the connection ({self.ended}); it may be at its maxclients"
                 f"{tls_advice(self.target, options.tls)}"
@@ -165,7 +165,7 @@ class AsyncConnection(asyncio.Protocol):
         return [cast("Outcome", error or future.result()) for error, future in zip(errors, futures, strict=True)]
 
     def write(self, unsent: deque[AsyncCall]) -> None:
-        """Send all calls that can go now in a single write."""
+        """Send all calls that are ready to be sent, in a single write."""
         if self._transport is None:
             return
         pipeline = self.pipeline
@@ -263,7 +263,8 @@ class AsyncConnection(asyncio.Protocol):
             future = entry.waiter
             if future is None or future.done():
                 continue
-            if repeat_reads and only_reads(entry.call) and not hasattr(entry, "tries_until"):  # only once
+            # Resend a read-only call, but only once: a call that was already retried has `tries_until` set.
+            if repeat_reads and only_reads(entry.call) and not hasattr(entry, "tries_until"):
                 self.unsent.append(entry)
             else:
                 future.set_exception(lost(entry.call, self.target.address, reason))

@@ -83,7 +83,7 @@ class AsyncConnector:
         """Whether the server has turned out to be a cluster."""
         return self._reconnector is not None and not isinstance(self._reconnector, Reconnector)
 
-    # Calls
+    # Methods that send calls and subscribe to channels
 
     def submit(
         self,
@@ -209,7 +209,7 @@ class AsyncConnector:
         if self._reconnector is not None:
             await self._reconnector.detach(inbox)
 
-    # Opening and closing
+    # Methods that open and close the connector
 
     async def open(self) -> None:
         """Connect now, trying once unless `patience` applies. Raises `ConnectError` or `FenceError` on failure."""
@@ -266,7 +266,7 @@ class AsyncConnector:
         return reconnector
 
     def _found_cluster(self, reconnector: Reconnector, slots: SlotMap, calls: list[AsyncCall]) -> None:
-        # Imported lazily, because most deployments have a single server.
+        # The cluster code is imported lazily, because most deployments have a single server.
         from echomq.wire.connectors.async_router import AsyncRouter
 
         self._reconnector = AsyncRouter(slots, self._options, reconnector)

@@ -101,7 +101,7 @@ class Reconnector:
         self.connection: AsyncConnection | None = None
         self.closed = False
 
-    # Calls
+    # Methods that queue and send calls
 
     def submit(
         self,
@@ -140,7 +140,7 @@ class Reconnector:
 
     def _flush_scheduled(self) -> None:
         self._scheduled = False
-        if self._unsent:  # otherwise it was flushed early
+        if self._unsent:  # the calls may already have been sent by an explicit flush
             self.flush()
 
     def flush(self) -> None:
@@ -169,7 +169,9 @@ class Reconnector:
         connection.write(deque([ping]))
 
     def _pinged(self, answered: asyncio.Future[None]) -> None:
-        answered.exception()  # a lost connection is handled elsewhere, and an error reply proves it alive
+        # Ignore the ping's error. A lost connection is handled elsewhere, and an error reply shows that the connection
+        # is alive.
+        answered.exception()
         self._pinging = False
         self.flush()
 
@@ -190,7 +192,7 @@ class Reconnector:
             entry.timeout is None and entry.waiter is not None for entry in self.connection.pipeline.sent
         )
 
-    # Deadlines
+    # Methods that enforce the calls' deadlines
 
     def _set_timer(self, deadline: float) -> None:
         if self._timer is not None:
@@ -240,7 +242,7 @@ class Reconnector:
         return entry.tries_until
 
     def _wait_for_connection(self, entry: AsyncCall) -> float:
-        """Set and return the deadline of a call that has no connection."""
+        """Set and return the deadline of a call that is waiting for a connection."""
         options = self._options
         one_connect = min(self._reachability.connect_s(options), options.own_limit_s(entry.timeout))
         entry.deadline = max(self._tries_until(entry, self._reachability), self._loop.time() + one_connect)
@@ -270,7 +272,7 @@ class Reconnector:
         for entry in unsent:
             fail(entry, copy_of(error))
 
-    # Calls that the server temporarily refused
+    # Methods that retry the calls that the server temporarily refused
 
     def on_turned_away(self, connection: AsyncConnection) -> None:
         """Fail the refused calls whose time is up. Resend the others after a pause, or on a new connection."""
@@ -299,7 +301,7 @@ class Reconnector:
         connection.pipeline.resume()
         self.flush()
 
-    # Connections
+    # Methods that connect and reconnect
 
     async def open(self) -> None:
         """Connect, or raise. Without `patience` it tries once."""
@@ -335,7 +337,7 @@ class Reconnector:
     def _opened(self, task: asyncio.Task[EchoMQError | None]) -> None:
         self._opening = None
         if not task.cancelled():
-            # A call may have arrived after the task decided that nobody was waiting.
+            # Try again if a call arrived after the connecting task had found no calls waiting and stopped.
             self._reopen_if_needed()
 
     def _reopen_if_needed(self) -> None:
@@ -371,7 +373,7 @@ class Reconnector:
             if self._tries_until(entry, self._reachability) <= now:
                 self._give_up(entry)
         self._forget_finished()
-        if self._needs_connection():  # otherwise the next call tries at once
+        if self._needs_connection():  # back off only if a connection is needed now; a later call connects at once
             self._connect_at = now + delay_ms(RECONNECT, self._failures) / 1_000
 
     async def _connect(self) -> AsyncConnection | None:
@@ -468,7 +470,7 @@ class Reconnector:
             self._set_timer(min(entry.deadline for entry in self._unsent))
         self._reopen_if_needed()
 
-    # Subscriptions
+    # Methods that manage pub/sub subscriptions
 
     def on_push(self, push: list[Reply]) -> None:
         self._channels.deliver(push)
@@ -520,7 +522,7 @@ class Reconnector:
         deadline = self._loop.time() + timeout
         self._unsent.appendleft(PendingCall(subscribe, future, pack(subscribe), timeout, deadline))
 
-    # Closing
+    # Methods that close the connection
 
     async def finish(self) -> None:
         """Wait up to `timeout` for the outstanding calls that have a deadline."""

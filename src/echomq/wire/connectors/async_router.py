@@ -73,7 +73,8 @@ class _NodeReconnector(Reconnector):
         self._hand_back(self.node, refusals)
 
     def _wait_for_connection(self, entry: AsyncCall) -> float:
-        entry.deadline = self._loop.time() + self._options.own_limit_s(entry.timeout)  # connects time out anyway
+        # Only the call's own timeout applies here, because each connection attempt has a separate timeout.
+        entry.deadline = self._loop.time() + self._options.own_limit_s(entry.timeout)
         return entry.deadline
 
     def _connect_failed(self, error: EchoMQError, began: float) -> None:
@@ -100,7 +101,7 @@ class AsyncRouter:
         self._retries: dict[int, asyncio.TimerHandle] = {}
         self._listed = ListedQueues()
 
-    # Calls
+    # Methods that queue and send calls
 
     def submit(
         self,
@@ -141,9 +142,9 @@ class AsyncRouter:
             self._send(entry)
 
     def _index_queue_first(self, listing: Call[bool], slot: int) -> None:
-        """Add a queue to the index, and hold its slot's calls until that is done.
+        """Add a queue to the server's index of queues, and hold back the calls for its hash slot until that is done.
 
-        They are held because the event loop may end right after the send.
+        Otherwise the event loop could end right after a job is sent, before its queue is in the index.
         """
         listed: asyncio.Future[bool] = self._loop.create_future()
         listed.add_done_callback(partial(self._on_listed, slot))
@@ -173,7 +174,7 @@ class AsyncRouter:
         self._last_used[slot] = self._nodes[node]
         return self._nodes[node]
 
-    # Calls that did not run
+    # Methods that hold and retry the calls that did not run
 
     def _hold(self, node: NodeState, returned: _Returned) -> None:
         pauses: dict[int, float] = {}

@@ -57,7 +57,7 @@ class BlockingConnection:
         self.target = target
         self.pipeline: Pipeline[AwaitedReply] = Pipeline()
         if options.replicas:
-            # Subscripting the class would import `typing`, which a finalizer cannot do.
+            # Don't subscript the class at run time. That would import `typing`, and imports can fail in a finalizer.
             pipeline: ReplicatedPipeline[AwaitedReply] = ReplicatedPipeline(target, options)
             self.pipeline, steps = pipeline, pipeline.count_replicas(steps)
         self._out: bytes | memoryview = b""
@@ -239,7 +239,7 @@ class BlockingConnection:
         shut_down(self._sock)
 
     def leave(self, reason: str) -> None:
-        """Like `interrupt`, with a reason for the calls that fail."""
+        """Shut the socket down like `interrupt`, and use `reason` in the errors of the calls that fail as a result."""
         self._why_closed = reason
         self.interrupt()
 

@@ -120,7 +120,7 @@ class Connector:
         on_fork(self, type(self).after_fork)
 
     def _new_locks(self) -> None:
-        # All are reentrant, because a signal handler may make a call in the middle of another.
+        # The locks are reentrant, because a signal handler may make a call in the middle of another call.
         self._connection_lock = threading.RLock()
         self._count_lock = threading.RLock()
         self._waiting = 0
@@ -147,7 +147,7 @@ class Connector:
         """Whether the server has turned out to be a cluster."""
         return self._router is not None
 
-    # Calls
+    # Methods that send calls and subscribe to channels
 
     def run(self, work: Call[T] | Plan[T], *, timeout: Timeout = DEFAULT) -> T:
         """Run a call or a plan and return its result.
@@ -208,7 +208,7 @@ class Connector:
             self._run_exchange(
                 connection, [entry], partial(connection.resume_exchange, entry, sent, data, now, seconds), seconds
             )
-        except BaseException:  # from a signal handler: the reply may still arrive, with nobody to read it
+        except BaseException:  # raised by a signal handler; disconnect, as the reply may still arrive unread
             self._disconnect()
             raise
         finally:
@@ -272,7 +272,7 @@ class Connector:
         self._subscriptions.add(subscription)
         return subscription
 
-    # Round trips
+    # Methods that send round trips and share the connection between threads
 
     def _run_one(self, call: Call[T], timeout: Timeout = DEFAULT) -> T:
         reply = AwaitedReply()
@@ -296,7 +296,7 @@ class Connector:
     def _send(self, entries: list[BlockingCall], timeout: Timeout) -> None:
         """Send `entries` and store their results. Raises if none of them can be sent."""
         if (router := self._router) is not None:
-            self._join_node_lease(router.slots.target)  # a forked child must join again
+            self._join_node_lease(router.slots.target)  # a forked child must acquire its own node lease
             router.send(entries, timeout)
             return
         seconds = self._options.seconds(timeout)
@@ -352,7 +352,7 @@ class Connector:
 
     def _wake_next(self) -> None:
         if self._backlog:
-            with suppress(IndexError):  # another thread may have just taken it
+            with suppress(IndexError):  # another thread may have just emptied the backlog
                 self._backlog[-1][1].put(None)
 
     def _wait_in_backlog(self, entry: BlockingCall, seconds: float) -> None:
@@ -372,7 +372,9 @@ class Connector:
                 if left <= 0 and self._leave_backlog(item):
                     raise _lock_timeout_error(seconds)
                 with suppress(queues.Empty):
-                    woken.get(timeout=left if left > 0 else None)  # once sent, the exchange's timeout applies
+                    # Once the call has been sent, wait without a limit here, because the sending thread enforces the
+                    # timeout.
+                    woken.get(timeout=left if left > 0 else None)
         finally:
             self._leave_backlog(item)
             self._wake_next()
@@ -500,7 +502,7 @@ class Connector:
         _fail_each({entry: lost(entry.call, address, reason) for entry in _pending(entries) if entry not in never_ran})
         return {entry: lost(entry.call, address, reason, sent=False) for entry in _pending(entries)}
 
-    # Opening and closing
+    # Methods that open and close the connector
 
     def open(self) -> None:
         """Connect now, trying once unless `patience` applies. Raises `ConnectError` or `FenceError` on failure."""

@@ -60,7 +60,8 @@ class BlockingRouter:
 
     def _send_all(self, calls: list[_Routed], timeout: Timeout) -> None:
         while calls:
-            owners: dict[int, NodeState] = {}  # read once for each slot: another thread may change the map
+            # Look up each hash slot's node only once, because another thread may change the slot map meanwhile.
+            owners: dict[int, NodeState] = {}
             by_node: dict[NodeState, list[_Routed]] = {}
             for entry in calls:
                 by_node.setdefault(owners.setdefault(entry.slot, self.slots.owners[entry.slot]), []).append(entry)
@@ -69,7 +70,8 @@ class BlockingRouter:
                 pauses |= self._try_once(node, by_node[node], timeout)
             if not pauses:
                 return
-            # Put the slots that can be retried immediately first, or the same refusal would hold them back again.
+            # Retry the hash slots that need no pause first. Otherwise another slot's refusal would hold them back
+            # again.
             slot_pauses = {entry.slot: pause for entry, pause in pauses.items()}
             calls = sorted((entry for entry in calls if entry in pauses), key=lambda entry: slot_pauses[entry.slot] > 0)
             time.sleep(min(pauses.values()))  # until the first call may be retried

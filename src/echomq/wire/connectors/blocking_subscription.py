@@ -72,7 +72,8 @@ class Subscription:
                 self._failures += 1
                 pause = delay_ms(RECONNECT, self._failures) / 1_000
                 if time.monotonic() + pause > deadline:
-                    time.sleep(max(0.0, deadline - time.monotonic()))  # or the caller's loop would spin
+                    # Wait until the deadline before returning, so that a caller's polling loop does not spin.
+                    time.sleep(max(0.0, deadline - time.monotonic()))
                     return None
                 time.sleep(pause)  # back off
         return inbox.messages.popleft() if inbox.messages else None

@@ -17,7 +17,7 @@ _failed: Final[set[tuple[str, int]]] = set()
 async def resolve(target: Target) -> list[str]:
     """Return the host's IP addresses in the resolver's order, but with failed ones at the end. Raises `OSError`."""
     with suppress(ValueError):
-        return [str(ip_address(target.host))]  # a lookup would need a thread
+        return [str(ip_address(target.host))]  # an IP address needs no lookup, which would take a thread
     found = await asyncio.get_running_loop().getaddrinfo(target.host, target.port, type=socket.SOCK_STREAM)
     # Unlike the first item of a socket address, this text includes the scope of a link-local address.
     ips = (socket.getnameinfo(info[4], socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)[0] for info in found)

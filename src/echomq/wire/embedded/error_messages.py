@@ -26,7 +26,8 @@ def not_started(folder: Folder, binary: str, failure: Failure) -> str:
     text = str(failure)
     message = f"embedded server: the server in {folder.home} did not start: {text}"
     damaged = _DAMAGED_LOG.search(text)
-    if damaged and ".base." not in damaged[1]:  # a base file is a dump, which the checker would empty
+    # Don't suggest repairing a base file. It is an RDB dump, which the repair tool would empty.
+    if damaged and ".base." not in damaged[1]:
         name = Path(damaged[1].rstrip(".")).name
         file = next(iter(sorted(folder.data.glob(f"*/{name}"))), folder.data)
         copy = shlex.join(["cp", "-a", str(folder.data), f"{folder.data}.copy"])

@@ -43,7 +43,7 @@ class Folder:
 
     @property
     def start_lock(self) -> Path:
-        """Held exclusively by the folder's supervisor."""
+        """The lock file that the folder's supervisor holds exclusively."""
         return self.home / server_supervisor.START_LOCK
 
     @property
@@ -62,12 +62,12 @@ class Folder:
 
     @property
     def server_pid(self) -> Path:
-        """Holds the server's pid while it runs."""
+        """The file that holds the server's pid while the server runs."""
         return self.home / server_supervisor.SERVER_PID
 
     @property
     def supervisor_pid(self) -> Path:
-        """Holds the supervisor's pid and host name while it runs."""
+        """The file that holds the supervisor's pid and host name while the supervisor runs."""
         return self.home / server_supervisor.SUPERVISOR_PID
 
 

@@ -49,7 +49,7 @@ def hold(folder: Folder, holder: object, *, deadline: float) -> None:
                 return
             taken = _try_lock(folder, folder.users_lock, fcntl.LOCK_SH)
             if taken is not None:
-                if current is not None:  # the folder was replaced under us
+                if current is not None:  # the folder was replaced, so release the lock on the old file
                     close(current.fd)
                 holders = current.holders if current is not None else set[object]()
                 holders.add(holder)
@@ -87,10 +87,10 @@ def try_start_lock(folder: Folder) -> int | None:
 
 
 def share_start_lock(folder: Folder) -> int | None:
-    """Return a copy of the start lock if this thread was interrupted while taking it or passing it on.
+    """Return a duplicate descriptor of the start lock, if this thread was interrupted while using it, or else None.
 
-    A signal handler or finalizer cannot wait for the code that it interrupted. So both launch a supervisor with the
-    same open file, and the second supervisor exits.
+    A signal handler or finalizer cannot wait for the code that it interrupted to take the lock or pass it on. So both
+    launch a supervisor with the same open file, and the second supervisor exits.
     """
     with _guard:
         for fd, thread in _opened_by.copy().items():
@@ -116,7 +116,8 @@ def close(fd: int) -> None:
 def tracked_pipe() -> tuple[int, int]:
     """Create a pipe whose write end is closed in forked children, so that they cannot delay its EOF."""
     with _guard:
-        # Create both first, or the second could reuse the number that the first one freed.
+        # Create both ends before moving either above 2. Otherwise the second could reuse the descriptor that the first
+        # freed.
         reader, writer = map(_above_stdio, os.pipe())
         _open.add(writer)
         return reader, writer
@@ -164,7 +165,7 @@ def _try_lock(folder: Folder, path: Path, kind: int) -> int | None:
     except OSError as error:
         close(fd)
         raise unusable(folder.home, error) from None
-    if not same_file(fd, path):  # removed between the two steps
+    if not same_file(fd, path):  # the file was removed between opening and locking it
         close(fd)
         return None
     _open.add(fd)

@@ -35,11 +35,11 @@ def ask(path: str, *words: str, timeout_s: float = _ANSWER_S) -> Answer:
 def ping(path: str) -> ServerAnswer:
     try:
         answer = ask(path, "PING")
-    except (TimeoutError, BlockingIOError):  # the latter means the accept queue is full
+    except (TimeoutError, BlockingIOError):  # `BlockingIOError` means that the server's accept queue is full
         return ServerAnswer.SILENT
     except OSError as error:
         if error.errno in (errno.EMFILE, errno.ENFILE):
-            raise  # our problem, not the server's
+            raise  # this process has no free file descriptors, which says nothing about the server
         return ServerAnswer.ABSENT
     is_loading = isinstance(answer, ErrorReply) and answer.refusal is Refusal.LOADING
     return ServerAnswer.LOADING if is_loading else ServerAnswer.UP

@@ -142,10 +142,10 @@ def is_our_server(pid: int, home: str, socket: str) -> bool:
             return os.path.samefile(f"/proc/{pid}/cwd", os.path.join(home, DATA))
         except OSError:
             return False
-    import subprocess  # as slow to import as everything else together, and only needed here
+    import subprocess  # imported lazily, because it takes as long as all the other imports together
 
     listing = subprocess.run(["/bin/ps", "-ww", "-o", "command=", "-p", str(pid)], capture_output=True, check=False)
-    return os.fsencode(socket) in listing.stdout  # the server writes its socket into its title
+    return os.fsencode(socket) in listing.stdout  # the server's process title includes its socket path
 
 
 def log_tail(path: str, offset: int) -> str:
@@ -250,7 +250,7 @@ class ServerSupervisor:
         wake, waker = os.pipe()
         os.set_blocking(waker, False)
         os.set_blocking(wake, False)
-        before_mask = signal.pthread_sigmask(signal.SIG_SETMASK, ())  # we may have inherited a mask
+        before_mask = signal.pthread_sigmask(signal.SIG_SETMASK, ())  # clear any signal mask that we inherited
         before_waker = signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
         handlers: dict[signal.Signals, Callable[[int, FrameType | None], None] | signal.Handlers] = {
             signal.SIGCHLD: _wake_only,
@@ -301,7 +301,7 @@ class ServerSupervisor:
         with suppress(OSError):  # the starting process is no longer listening
             os.write(self._report_fd, data)
 
-    # Starting
+    # Methods that start the server
 
     def _start(self) -> str:
         try:
@@ -321,7 +321,7 @@ class ServerSupervisor:
         rotate_log(self._path(SERVER_LOG))
         self._log_offset = _size(self._path(SERVER_LOG))
         if os.path.lexists(self._socket):
-            os.unlink(self._socket)  # it is stale, since we hold the server lock
+            os.unlink(self._socket)  # the socket is stale, since we hold the server lock
         self._server_pid = self._launch(server_fd)
         os.close(server_fd)
         write_atomically(self._path(SERVER_PID), f"{self._server_pid}\n")
@@ -346,12 +346,13 @@ class ServerSupervisor:
                 self._log(f"server {pid} has outlived its supervisor; sending {wanted.name}")
                 os.kill(pid, wanted)
                 sent_signal = wanted
-            time.sleep(0.005)  # not our child, so it must be polled
+            time.sleep(0.005)  # the old server is not our child, so poll for its exit
         return True
 
     def _launch(self, server_fd: int) -> int:
         argv = [self._binary, *self._arguments]
-        environment = {**os.environ, "LC_ALL": "C"}  # a locale that is not installed must not matter
+        # Use the C locale, so that the server starts even if the user's locale is not installed.
+        environment = {**os.environ, "LC_ALL": "C"}
         prctl, lifeline = _find_prctl(), -1
         if prctl is None:
             lifeline, self._lifeline_fd = os.pipe()
@@ -374,8 +375,9 @@ class ServerSupervisor:
             signal.signal(signal.SIGHUP, signal.SIG_DFL)
             os.chdir(self._path(DATA))
             if prctl is not None:
-                # The signal fires when this thread exits; as the main thread, it lives as long as the supervisor.
-                # SIGTERM lets the server save the writes it has acknowledged.
+                # Ask for SIGTERM when the supervisor exits, which lets the server save the writes it has acknowledged.
+                # The signal is tied to the forking thread, but that is the main thread, which lives as long as the
+                # supervisor.
                 prctl(_PR_SET_PDEATHSIG, int(signal.SIGTERM), 0, 0, 0)
             if os.getppid() == parent:
                 os.execve(self._binary, argv, environment)  # noqa: S606 - a shell is not wanted
@@ -384,7 +386,7 @@ class ServerSupervisor:
         finally:
             os._exit(127)
 
-    # Running
+    # Methods that watch and stop the running server
 
     def _check_server(self) -> None:
         """Check each reason for stopping the server."""
@@ -416,7 +418,8 @@ class ServerSupervisor:
         if self._free_since is None:
             self._free_since = now
         if now - self._free_since >= idle_s:
-            self._stop(f"nobody has used the server for {idle_s:g} s")  # and keep the lock until the end
+            # Keep holding the users' lock, so that no new user arrives during the shutdown.
+            self._stop(f"nobody has used the server for {idle_s:g} s")
         else:
             fcntl.flock(self._users_fd, fcntl.LOCK_UN)
 
@@ -462,7 +465,9 @@ def main(arguments: list[str]) -> None:
     """Detach and run. Arguments: HOME SOCKET BINARY START_FD REPORT_FD IDLE_S DURABLE MODULE (may be empty)."""
     home, socket, binary, start_fd, report_fd, idle_s, durable, module = arguments
     if os.lseek(int(start_fd), 1, os.SEEK_CUR) > 1:
-        return  # the file offset counts the supervisors given this lock: see `locks.share_start_lock`
+        # Exit, because another supervisor was given the same start lock (see `locks.share_start_lock`). Each supervisor
+        # advances the lock's shared file offset, which therefore counts them.
+        return
     for fd in (int(start_fd), int(report_fd)):
         os.set_inheritable(fd, False)
     if os.fork():

@@ -141,7 +141,7 @@ class _Startup:
         """Wait briefly. Raise if our supervisor has exited and another would fail the same way."""
         report = self._report
         if report is None:
-            time.sleep(pause_s)  # no supervisor of ours to wait for
+            time.sleep(pause_s)  # we did not start a supervisor, so there is no report to wait for
         elif report.ended_within(pause_s):
             self._failures += 1
             failure = report.failure()
@@ -221,7 +221,7 @@ def _launch(folder: Folder, start_fd: int, *, durable: bool, module: Path | None
                     pass_fds=(start_fd, writer),
                 )
             with process:
-                pass  # it forks and exits at once, so the supervisor is not our child
+                pass  # wait for the launcher, which forks the supervisor and exits at once
     except BaseException as error:
         if reader >= 0:
             os.close(reader)
