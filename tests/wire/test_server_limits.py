@@ -29,7 +29,7 @@ ID = "JOB0NVVOQjQIFU"
 @pytest.fixture(autouse=True)
 def unasked(monkeypatch: pytest.MonkeyPatch) -> None:
     """Start each test like a process that has never connected."""
-    monkeypatch.setattr(server_limits, "_silent", set())
+    monkeypatch.setattr(server_limits, "_refused_users", set())
 
 
 def store(queue: str, size: int, name: str = "n") -> Call[Reply]:

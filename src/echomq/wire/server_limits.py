@@ -22,7 +22,7 @@ _QUERY_DEFAULT: Final = 1 << 30
 _MAX_ROUND_TRIP_BYTES: Final = 64 << 20
 _MAX_QUOTED: Final = 64
 
-_silent: set[tuple[str, str | None]] = set()
+_refused_users: set[tuple[str, str | None]] = set()
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,13 +43,13 @@ class Limits:
 
 def should_ask(target: Target) -> bool:
     """Return whether to query the server's limits. If the server has refused this user once, it is not asked again."""
-    return (target.address, target.user) not in _silent
+    return (target.address, target.user) not in _refused_users
 
 
 def read(target: Target, answer: Reply | ServerError) -> Limits:
     """Parse the reply to `QUESTION`."""
     if not isinstance(answer, dict):
-        _silent.add((target.address, target.user))
+        _refused_users.add((target.address, target.user))
         return Limits()
     bulk = _number(answer.get(_BULK.encode()), _BULK_DEFAULT)
     query = _number(answer.get(_QUERY.encode()), _QUERY_DEFAULT)

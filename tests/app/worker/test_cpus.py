@@ -20,7 +20,7 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A host with 64 CPUs, of which the process may run on eight, and whose `/proc/self` is the test's folder."""
     monkeypatch.setattr(os, "cpu_count", lambda: 64)
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(8)), raising=False)
-    monkeypatch.setattr(cpus, "_OWN", tmp_path)
+    monkeypatch.setattr(cpus, "_PROC_SELF", tmp_path)
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-_OWN: Final = Path("/proc/self")
+_PROC_SELF: Final = Path("/proc/self")
 _QUOTA_FILES: Final = {"cgroup2": ("cpu.max",), "cgroup": ("cpu.cfs_quota_us", "cpu.cfs_period_us")}
 """The files that hold the CPU quota and its period, by file system type. `max` or -1 means no quota."""
 
@@ -47,7 +47,7 @@ def _own_cgroups() -> Iterator[tuple[Path, tuple[str, ...]]]:
 
 
 def _lines(name: str) -> list[str]:
-    return os.fsdecode((_OWN / name).read_bytes()).splitlines()
+    return os.fsdecode((_PROC_SELF / name).read_bytes()).splitlines()
 
 
 def _unescaped(path: str) -> str:
