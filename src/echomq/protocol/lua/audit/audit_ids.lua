@@ -28,8 +28,9 @@ local function awaited(id, parent)
   return not recorded(parent, 'processed', id) and not recorded(parent, 'unsuccessful', id)
 end
 
--- Whether the parent is still waiting and has no record of this child's death, which should have killed it. A parent
--- that was retried after that death does have the record.
+-- Whether a parent has missed the death of its child `id`: the death should have made the parent dead too, but the
+-- parent is still waiting and has no record of it. A parent that died and was then retried is also waiting, but it does
+-- have the record, so it is not reported.
 local function missed_death(id, parent)
   if not awaited(id, parent) or recorded(parent, 'failed', id) then return false end
   local row = read_row(parent, 'state')
@@ -73,9 +74,9 @@ local function parent_keys_readable(id)
   return types_ok
 end
 
--- Whether the signal or the children that a job waits for have arrived, but the job is still not due (protocol §15).
--- This excludes a job that was delayed since its wait began, or that failed before it loaded its memo: such a job is
--- rightly due later.
+-- Whether a job is still not due although the signal or the children that it waits for have arrived (protocol §15). The
+-- result is false if the job's latest run was delayed or failed before it loaded the memo, because such a job is meant
+-- to be due later.
 local function has_missed_news(id, waits)
   local row = read_row(id, 'attempts', 'memo', 'child_news')
   if string.match(row[2] or '', '^%d+') ~= row[1] then return false end
@@ -118,7 +119,8 @@ while i <= #ARGV do
     elseif waits < 1 then
       breach(id, 'held, and waits for no child')
     end
-    -- Skip this check while a large flow is being built, because its parents do not have all their children yet.
+    -- List a waiting parent, so that the caller can check its number of outstanding children. Skip this while a large
+    -- flow is being built, because that flow's parents do not have all their children yet.
     if state == 'awaiting_children' and waits > 0 and redis.call('EXISTS', base .. 'flow:adding') == 0 then
       waiting_parents[#waiting_parents + 1] = id
       waiting_parents[#waiting_parents + 1] = waits
@@ -131,7 +133,8 @@ while i <= #ARGV do
     breach(id, 'carries ' .. (row[2] and 'group ' .. row[2] or 'no group') .. ' but lies in ' .. where)
   end
   if row and row[3] and (row[4] or THIS_QUEUE) == THIS_QUEUE and awaited(id, row[3]) then awaiting_parents[#awaiting_parents + 1] = row[3] end
-  -- A parent in another queue is not checked, because the notice of the child's death may still be in the outbox.
+  -- Report a dead child whose parent was never notified. A parent in another queue is not checked, because the notice
+  -- of the child's death may still be in the outbox.
   if where == 'dead' and row and row[3] and not row[4] and row[5] ~= 'id' and missed_death(id, row[3]) then
     breach(row[3], 'held, and was never told that its child ' .. id .. ' is dead')
   end

@@ -1,7 +1,8 @@
 #!lua flags=allow-oom
--- audit lane counts: compare the `gactive` count of some lanes with their active jobs, and repair it on request
--- (protocol §12.1). If the queue has few active jobs, the script counts them. Otherwise it trusts the caller's count
--- for each lane whose state has not changed.
+-- audit lane counts: compare each given lane's stored count of active jobs (`gactive`) with the actual number, and
+-- repair it on request (protocol §12.1). If the queue has few active jobs, the script counts them itself. Otherwise it
+-- uses the caller's count, and skips any lane whose state (a hash, see lane_state.lua) shows that a job has started or
+-- ended since the caller counted.
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> mend or ''   ARGV[2] -> the most active jobs that the script counts itself   then per lane: group, its
 --   state or '', the caller's count

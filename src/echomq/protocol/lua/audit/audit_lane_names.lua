@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
--- audit lane names: delete the records of lanes that the caller found empty, unless a job was added to them since
--- (protocol §6, §12.1).
+-- audit lane names: clean up the lanes in which the caller's search found no job (protocol §6, §12.1). This deletes
+-- each lane's job count and rule, and also its name unless it has a setting. A lane that has received a job since the
+-- search is left alone.
 -- KEYS[1] -> any key of the queue
 -- ARGV -> per lane: group, its job count before the search or ''
 -- returns 1

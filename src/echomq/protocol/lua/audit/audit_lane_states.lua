@@ -2,9 +2,11 @@
 -- audit lane states: read the per-lane values that an audit compares (protocol §12.1).
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> open, active or unused   then groups
--- returns group, value pairs. open: the state of each open lane. active: each lane's state, a space and its `gactive`.
---   unused: the job count, or '', of each lane without pending or active jobs that has a count, a sent rule or no
---   setting.
+-- returns group, value pairs, which depend on ARGV[1]. A lane's state is the hash that lane_state.lua computes.
+--   open: the state of each open lane.
+--   active: each lane's state, a space and its stored count of active jobs (`gactive`).
+--   unused: the stored job count, or '', of each lane that may need cleaning up. Such a lane has no pending or active
+--     jobs, and either still has a job count or a rule from a send, or has no setting that would keep its name.
 -- @include collect_garbage
 -- @include lane_state
 -- @include lane_names

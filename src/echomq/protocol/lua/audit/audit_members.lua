@@ -1,10 +1,12 @@
 #!lua flags=no-writes
--- audit members: scan some sets until about 80 members are read (protocol §12.1).
+-- audit members: scan a page of about 80 job ids from the given sets, to find suspect ids or to look up the jobs' lanes
+-- (protocol §12.1).
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> odd or groups   ARGV[2] -> cursor in the first set   then names of sets, without the prefix
--- returns the number of sets fully scanned, the cursor in the next set, and (id, group) pairs. odd: each member that
---   has no row, a malformed id or a group that differs from its lane, with that lane or ''. groups: each member whose
---   row has a group.
+-- returns the number of sets fully scanned, the cursor in the next set, and (id, group) pairs that depend on ARGV[1].
+--   odd: each id that is malformed, has no row, or is in a lane that its row does not name. The group is that of the
+--     lane in which the id was found, or ''.
+--   groups: each id whose row names a lane, with that lane's group.
 -- @include collect_garbage
 -- @include read_row
 collect_garbage(12)

@@ -1,7 +1,8 @@
 #!lua flags=allow-oom
--- audit ring missing: confirm that these open lanes are not on the ring, and add them on request (protocol §12.1).
--- The script reads only the tail of the ring. For the rest it trusts the caller's search, provided that the lane's
--- state has not changed and no other audit has added lanes since. `ring:mended` changes whenever an audit adds lanes.
+-- audit ring missing: confirm that these open lanes, which the caller did not find on the ring, are still missing from
+-- it, and add them on request (protocol §12.1). The script reads only the tail of the ring, and trusts the caller's
+-- search for the rest. That search is valid only if the lane's state (a hash, see lane_state.lua) is unchanged and no
+-- other audit has added lanes since. `ring:mended` shows the latter: it changes whenever an audit adds lanes.
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> mend or ''   ARGV[2] -> `ring:mended` before the search, or ''   then per lane: group, its state
 -- returns the current `ring:mended`, then the violations; an empty list if the search must be repeated

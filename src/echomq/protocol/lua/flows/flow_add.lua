@@ -1,7 +1,7 @@
 #!lua
--- flow add: atomically add the nodes of a flow that belong to this queue, parents first (protocol §8). A node is
--- skipped if it has a row, a stored result or a finished parent's subkeys, or if its parent has recorded it or has
--- finished.
+-- flow add: atomically add the nodes of a flow that belong to this queue, parents first (protocol §8). So that the call
+-- can be repeated, a node is skipped if it was added before, which its row, its stored result or the subkeys of a
+-- finished parent show. A node is also skipped if its parent has recorded its outcome or has finished.
 -- KEYS[1] -> pending; or flow:backup:<digest> when adding the root of a cross-queue flow, which accepts that backup
 -- ARGV -> five per node: id, payload, parent or '', link, children. link is fp or id, followed by the parent's queue if
 --   that is different; children is the number of children, 0 for a leaf. If any node has options: '', then id, name,

@@ -1,7 +1,8 @@
 #!lua flags=allow-oom
--- flow build: do one step of building the oldest accepted flow (protocol §8). A step creates the rows of the next part,
--- and holds its leaves in `flow:held`. When no part is left, a step makes the leaves claimable. Any number of clients
--- may call this script at once.
+-- flow build: do one step of creating the jobs of a large flow that was uploaded in parts, taking the oldest accepted
+-- flow first (protocol §8). A step creates the rows of the next part, and keeps that part's leaf jobs in `flow:held`,
+-- where they cannot be claimed. When no part is left, a step makes the leaves claimable. Any number of clients may call
+-- this script at once.
 -- KEYS[1] -> flow:adding
 -- ARGV[1] -> the digest of the flow that the caller waits for, or '' for all
 -- returns 1 if more steps are needed; 0 if done

@@ -3,8 +3,8 @@
 -- For a death, key types are checked at every level before any write.
 -- KEYS[1] -> parent's row
 -- ARGV[1] -> done or fail   ARGV[2] -> parent   ARGV[3] -> child   ARGV[4] -> result or error   ARGV[5] -> policy
--- ARGV[6] -> the word offer, optional: ignore a death if the parent has already recorded it and is waiting again,
---   because the notice does not show whether the child has been retried since
+-- ARGV[6] -> the word offer, optional: ignore a death if the parent has already recorded it and is waiting again. The
+--   child may have been retried since, which the notice does not show; the caller then checks with flow_withdraw.lua
 -- returns 1; the outbox entry left by the parent's own death, if any; 0 if an offered death was ignored
 -- @include tell_parent
 if ARGV[1] == 'done' then

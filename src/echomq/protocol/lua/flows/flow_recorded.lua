@@ -1,6 +1,6 @@
 #!lua flags=no-writes
--- flow recorded: find the children that need not be added because their parent has recorded them or has finished
--- (protocol §8).
+-- flow recorded: find which children of a parent need not be added, because the parent has already recorded their
+-- outcome or has itself finished (protocol §8).
 -- KEYS[1] -> parent's row   KEYS[2] -> :processed   KEYS[3] -> :failed   KEYS[4] -> :unsuccessful
 -- KEYS[5] -> :dependencies  KEYS[6] -> :result
 -- ARGV -> children

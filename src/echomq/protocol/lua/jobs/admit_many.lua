@@ -25,8 +25,9 @@ for i = 1, #ARGV, 3 do
   if refused then return refused end
 end
 skip_absent_settings()
--- Jobs with the same options share a `kind`, which is parsed and checked once. Kinds in the same lane share a `lane`
--- table, and jobs without a lane use the lane ''.
+-- A `kind` is the parsed form of one set of options. Jobs with the same options share it, so the options are parsed and
+-- checked only once. `lanes` has one table per lane, which all the kinds in that lane share. Jobs without a lane use
+-- the entry ''.
 local kinds, lanes, apply_rule = {}, {}, nil
 
 local function new_kind(text)

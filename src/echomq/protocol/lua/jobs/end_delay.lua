@@ -1,5 +1,6 @@
 #!lua flags=allow-oom
--- end delay: make a job that the caller has delayed pending now, unless it was claimed since (protocol §12.5).
+-- end delay: end a job's delay early, and make the job pending now (protocol §12.5). The caller is the worker that
+-- delayed the job. Nothing happens if the job has been claimed again since.
 -- For jobs that are due, see promote.lua. For a job that waits for a signal or for children, see end_wait.lua.
 -- KEYS[1] -> schedule
 -- ARGV[1] -> id   ARGV[2] -> the token under which it was delayed

@@ -46,8 +46,9 @@ for _, id in ipairs(best_effort('ZRANGE', base .. 'flow:parents', 0, -1) or {}) 
   if best_effort('HEXISTS', base .. 'job:' .. id, 'at') == 1 then best_effort('HINCRBY', base .. 'job:' .. id, 'at', '-' .. ARGV[1]) end
 end
 
--- An ordered lane's wait for a job ends at the job's due time or its expiry, and expiry times are not moved. So a wait
--- that ends at the expiry keeps that end, unless the job's new due time is earlier.
+-- Correct the ordered lanes that wait for a job. Such a wait ends when the job is due or when it expires, whichever is
+-- first. The wait was moved earlier along with all other lane rests, but a job's expiry does not move. So if the wait
+-- ended at the expiry, move its end back there, or to the job's new due time if that is earlier.
 for _, group in ipairs(redis.call('ZRANGE', base .. 'resting', 0, -1)) do
   local id, ends = lane_wait(group)
   local due = id and tonumber(best_effort('HGET', base .. 'job:' .. id, 'due_ms') or nil)

@@ -1,7 +1,7 @@
 #!lua flags=allow-oom
--- low level lane claim: claim the first job of the next open lane or, if weighted, min(weight, depth, limit - active)
--- jobs under one deadline (protocol §6). Serves `lanes.claim` and `lanes.claim_weighted`; an app's workers run
--- claim.lua.
+-- low level lane claim: claim the first job of the next open lane (protocol §6). A weighted claim instead takes up to
+-- the lane's weight in jobs, as far as the lane's concurrency limit allows, and gives them all the same lease deadline.
+-- This script implements `lanes.claim` and `lanes.claim_weighted`; an app's workers run claim.lua.
 -- KEYS[1] -> ring     KEYS[2] -> active
 -- ARGV[1] -> base     ARGV[2] -> lease ms   ARGV[3] -> weighted, or one job
 -- returns the reply of claim_reply.lua; why is '' when a lane was served, else empty, paused, ceiling or rate

@@ -17,8 +17,8 @@ if refused then return refused end
 local answers = complete_jobs(ARGV, 3)
 local served, claims = pcall(claim_jobs)
 if not served then claims = caught_error(claims) end
--- If the claim has emptied the queue, remove the wakes just pushed for the opened lanes, which would only cause empty
--- claims. Older wakes stay, since they may announce a due time.
+-- The completions pushed wakes for the lanes that they reopened. If the claim has since emptied the queue, remove those
+-- wakes, because they would only cause empty claims. Older wakes stay, since they may announce a new due time.
 if lane_wakes > 0 and redis.call('EXISTS', base .. 'pending', base .. 'ring') == 0 then
   best_effort('LPOP', base .. 'wake', lane_wakes)
 end

@@ -38,15 +38,16 @@ each_lapsed_lease(limit, function(id, group, stalled, cancel_reason)
   if held[id] == token then return extend(id, lease) end
   local marked_token, mark = string.match(run or '', '^(%d+) (%a+)$')
   if max_alone == 0 or marked_token ~= token then mark = nil end
-  -- An expired lease gets one grace period. It gets another only after a renewal has moved its deadline.
+  -- Before counting a stall, extend the expired lease once by a grace period, so that its worker can still renew it
+  -- after an outage. The job gets another grace period only if the lease has been renewed since the last one.
   if reprieve > 0 and mark ~= 'crashed'
     and tonumber(reprieved_until or nil) ~= tonumber(redis.call('ZSCORE', base .. 'active', id)) then
     return redis.call('HSET', row_of(id), 'reprieve', extend(id, reprieve))
   end
   local counts, was_alone = mark ~= 'stopping', mark == 'alone' or mark == 'crashed'
   local lapses = (tonumber(stalled or nil) or 0) + 1
-  -- Ignore `stalled_alone` if the row has no `stalled`. Retrying a dead job clears `stalled`, and so resets both
-  -- counts.
+  -- Count the stalls that happened while the job ran in a process by itself. The stored count, `stalled_alone`, is
+  -- ignored if the row has no `stalled`: retrying a dead job clears `stalled`, and that must reset both counts.
   local lapses_alone = (stalled and tonumber(alone or nil) or 0) + 1
   local dies = cancel_reason or (counts and lapses >= max) or (was_alone and lapses_alone >= max_alone)
   local types_ok, has_parent = true, nil

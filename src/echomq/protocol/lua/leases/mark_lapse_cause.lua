@@ -1,7 +1,8 @@
 #!lua flags=allow-oom
--- mark lapse cause: record in the row's `run` field how to interpret an expiry of the current run's lease (protocol
--- §12.5). The mark `stopping` is never overwritten, `alone` is refused once the lease has expired, and `crashed`
--- expires the lease at once.
+-- mark lapse cause: store a mark in each job's row (the field `run`) that decides how a stall is counted if the current
+-- run's lease expires (protocol §12.5). `alone` means that the job runs in a process by itself, and is refused once the
+-- lease has expired. `crashed` means that the job's process has died, and expires the lease at once. `stopping` means
+-- that the worker is shutting down, and is never overwritten by another mark.
 -- KEYS[1] -> active
 -- ARGV[1] -> alone | crashed | stopping   then id, token per job
 -- returns the ids that were not marked: stale, not active or gone; ERR arity

@@ -53,8 +53,9 @@ local opened = leave_place(id, group, place)
 local failures = string.format('%.0f', (tonumber(row[3] or nil) or 0) + 1)
 redis.call('HSET', row_of(id), 'failures', failures)
 if row[6] then
-  -- The run failed before it loaded its memo, so the job's last wait has not been recorded as over (protocol §15).
-  -- Included inside this block so that jobs without a wait avoid the cost of defining the functions.
+  -- Record the job's last wait (a sleep, signal or gather) as over. Loading the memo normally does that, but this run
+  -- failed before it got that far (protocol §15).
+  -- The include is inside this block so that jobs without a wait avoid the cost of defining the functions.
   -- @include memo
   close_wait(id, row[6])
 end

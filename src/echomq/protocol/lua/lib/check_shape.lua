@@ -1,5 +1,6 @@
--- Return a refusal for the wrong number of arguments (in Redis's own wording) or of keys (protocol §5).
--- check_list_shape expects `first` arguments, then groups of `step`. It counts the keys only if `keys` is given.
+-- These functions return a refusal for the wrong number of arguments (in Redis's own wording) or of keys (protocol §5).
+-- check_list_shape is for scripts that take a list: it expects `first` fixed arguments, followed by one or more groups
+-- of `step` arguments. It checks the number of keys only if `keys` is given.
 local function arity_error(verb)
   return redis.error_reply("ERR wrong number of arguments for '" .. string.lower(verb) .. "' command")
 end

@@ -16,8 +16,8 @@ local function check_lane_types(group)
   ring_checked = ring_checked or redis.call('LLEN', base .. 'ring')
   local claimable = lane_claimable(group)
   if claimable > 0 or settings_checked then return claimable end
-  -- lane_claimable may have returned before reading the lane's settings, but will read them once the lane has another
-  -- job. So check their types now.
+  -- For an empty or paused lane, lane_claimable returns early, without reading all the lane's settings. It may read
+  -- them later in this call, once the lane has another job, when it is too late to fail. So check their types now.
   redis.call('SISMEMBER', base .. 'paused', group)
   redis.call('HGET', base .. 'glimit', group)
   redis.call('HGET', base .. 'gactive', group)

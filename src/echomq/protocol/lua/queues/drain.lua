@@ -4,8 +4,8 @@
 -- For a lane's jobs, see lane_drain.lua.
 -- KEYS[1] -> base key of the queue (any key of it)   KEYS[2] -> pending   KEYS[3] -> schedule, optional
 -- ARGV[1] -> limit
--- returns the number deleted, which is below the limit once nothing is left to delete, not even parents that the drain
---   released
+-- returns the number deleted. Deleting a child can release its parent, which is then deleted too, so a number below the
+--   limit means that nothing is left to delete
 -- @include collect_garbage
 -- @include delete_waiting
 -- @include check_types

@@ -46,8 +46,9 @@ for _, digest in ipairs(redis.call('LPOP', base .. 'flow:adding', left) or {}) d
 end
 for _, name in ipairs(PLACES) do empty(base .. name, name == 'active') end
 
--- Run `command` on the key `name` to get a lane, delete that lane's jobs, and repeat. A lane stays listed in the key
--- until it is empty.
+-- Delete the lanes listed in the key `name`, with their jobs. `command` is the server command that reads one lane from
+-- that key. A lane is removed from the key only once it is empty, so that the next call finds it if the budget runs
+-- out.
 local function erase_lanes(command, name, ...)
   while left > 0 do
     local group = redis.call(command, base .. name, ...)

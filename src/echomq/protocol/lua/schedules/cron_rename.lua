@@ -22,7 +22,7 @@ if ARGV[4] then
   delete_schedule(registry_of(name), name)
 end
 if kind == 'cron' then delete_schedule('plans', old) end
--- If the schedule waits for a job to end, that job's row names the schedule.
+-- If the schedule is waiting for a job to end, that job's row stores the schedule's name, so update it there too.
 if awaited and read_row(awaited, 'state') then redis.call('HSET', row_of(awaited), 'awaited_by', name) end
 redis.call('RENAME', record, registry .. ':' .. name)
 delete_schedule(kind, old)

@@ -19,7 +19,8 @@ if refused then return refused end
 if stamp_of(ARGV[2], ARGV[1]) ~= ARGV[3] then return { 'changed', '' } end
 if id_is_taken(id) then return { 'duplicate', '' } end
 if not is_record(record) then return { 'changed', '' } end
--- The extra occurrence becomes `last_id`, so remember earlier unfinished occurrences for the next slot's overlap check.
+-- The extra occurrence replaces the previous one in `last_id`. So save the ids of the earlier occurrences that are
+-- still unfinished, or the next scheduled run could not tell that it would overlap them.
 local fields = ARGV[2] == 'repeat' and {} or stamped_fields(record, '')
 local runs = (fields.overlap or fields.after_end) and unfinished_runs(fields, fields.last_id) or {}
 local holder = admit_job(id, ARGV[5], occurrence_options(fields))

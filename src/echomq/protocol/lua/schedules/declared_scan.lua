@@ -11,7 +11,8 @@ local page = best_effort('ZSCAN', base .. kind, ARGV[2], 'COUNT', 100) or { '0',
 local out = { now, page[1] }
 for i = 1, #page[2], 2 do
   local name = page[2][i]
-  -- A declared schedule names its owner in `owner`, or in `resting` while a handover has stopped it.
+  -- A schedule is declared in code if its record names the package that declares it. That name is in the field `owner`,
+  -- or in the field `resting` while the schedule is stopped because it is being moved.
   local owners = best_effort('HMGET', base .. kind .. ':' .. name, 'owner', 'resting') or {}
   if (owners[1] or owners[2]) and registry_of(name) == kind then
     out[#out + 1] = { name, schedule_record(kind, name) }

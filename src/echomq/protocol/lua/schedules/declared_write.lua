@@ -1,7 +1,8 @@
 #!lua
--- declared write: set a schedule's next run and some fields, or delete it (protocol §9). Several workers may try the
--- same step of a handover at once. So each passes the stamp that it read, and nothing is written if the schedule has
--- changed since. schedule_handover.py decides the steps.
+-- declared write: set the next run and some fields of a schedule that is declared in code, or delete it (protocol §9).
+-- Moving such a schedule to another name or queue takes several steps, which schedule_handover.py decides, and several
+-- workers may try the same step at once. So each worker passes the stamp that it read, and nothing is written if the
+-- schedule has changed since.
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name   ARGV[2] -> the stamp that was read, or '' to create it   ARGV[3] -> cron | plans
 -- ARGV[4] -> next run ms, inf, or '' to delete it   ARGV[5...] -> field, value ...; an empty value removes the field

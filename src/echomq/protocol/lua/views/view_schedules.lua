@@ -43,7 +43,9 @@ local function range(registry, first, count) return redis.call('ZRANGE', registr
 
 local function goes_first(score, other) return score and (not other or tonumber(score) <= tonumber(other)) end
 
--- Binary search for how many of the schedules before this page are in `plans`, then merge the two sets from there.
+-- The page is a range of ranks in the merged order of two sorted sets, KEYS[1] and `plans`. Use a binary search to find
+-- how many of the schedules before this page are in `plans`. That gives the page's start in both sets, which are then
+-- merged from there.
 local first, count = tonumber(ARGV[3]), tonumber(ARGV[4])
 local low, high = 0, math.min(first, in_plans)
 while low < high do

@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
--- history add: add a worker's totals to the current minute, hour and day of each job name, and to `all`, whose period
--- never ends (protocol §2). A field that holds an earlier period, or is unreadable, is overwritten.
+-- history add: add a worker's run statistics to the history of each job name (protocol §2). They are added to the hash
+-- fields for the current minute, hour and day, and to the field `all`, which is never reset. The other fields are
+-- reused in rotation, so a field that still holds an earlier period is overwritten, as is any unreadable field.
 -- KEYS[1] -> history
 -- ARGV -> per name: the name, then 7 numbers to add and 2 maxima, in the order of `Totals` in verbs/history.py
 -- returns 1; ERR arity

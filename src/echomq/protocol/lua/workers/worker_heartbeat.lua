@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
--- worker heartbeat: record that a worker is alive and what it is running (protocol §2). Drops entries older than
--- `forget ms`, and any that another client dated as far in the future.
+-- worker heartbeat: record that a worker is alive and what it is running (protocol §2). It also unregisters the workers
+-- whose last heartbeat is more than `forget ms` old, or that another client dated more than `forget ms` in the future.
 -- KEYS[1] -> workers   KEYS[2] -> workers:info
 -- ARGV[1] -> name      ARGV[2] -> JSON: host, process, queues, active jobs; '' unregisters   ARGV[3] -> forget ms
 -- returns how many workers are registered

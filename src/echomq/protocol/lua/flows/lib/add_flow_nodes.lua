@@ -1,7 +1,8 @@
--- add_flow_nodes adds the nodes that flow_arguments parsed, and returns the replies of flow_add.lua (protocol §8). With
--- `accepted`, the nodes are one part of a large flow that can no longer be refused: leaves are held in `flow:held`, and
--- a node whose id another job has taken since the check counts as dead. A leaf with a lane or a run-at time is never
--- held.
+-- add_flow_nodes creates the jobs for the nodes that flow_arguments parsed, and returns the replies of flow_add.lua
+-- (protocol §8).
+-- If `accepted` is set, the nodes are one part of a large flow that can no longer be refused. So if another job has
+-- taken a node's id since flow_check.lua ran, the node counts as a dead child. Leaves then wait in `flow:held` until
+-- the whole flow is built, except those with a lane or a run-at time.
 -- @include id_is_taken
 -- @include make_pending
 -- @include new_job
@@ -13,7 +14,8 @@ local function node_exists(id)
   return id_is_taken(id) or redis.call('EXISTS', row_of(id) .. ':dependencies') == 1
 end
 
--- Whether a parent in this queue no longer needs the child.
+-- `settled` returns whether a parent in this queue no longer needs the child, because the parent is gone or has already
+-- recorded the child's outcome. `no_records` caches which parents have recorded no child at all.
 local no_records = {}
 
 local function settled(parent, id)
@@ -26,8 +28,8 @@ local function settled(parent, id)
   return counted(row, id) or redis.call('HEXISTS', row .. ':failed', id) == 1
 end
 
--- Check the types of the keys that count_at_once will write. This includes the ancestors of any parent that this call
--- has yet to create.
+-- check_count_types checks the types of the keys that count_at_once will write, including those of the child's
+-- ancestors. A parent that this call has yet to create has no row to read, so `links` holds the link to its own parent.
 local links = {}
 
 local function check_count_types(id, parent, queue)
@@ -36,7 +38,8 @@ local function check_count_types(id, parent, queue)
   if not row or row[1] == 'dead' then check_ancestor_types(id, { parent, row and 'fp' or 'id', queue ~= '' and queue }, links) end
 end
 
--- Notify the parent of a child that ended before the parent was added, or that an interrupted add did not report.
+-- If a child that was added earlier has already ended, notify its parent now. The child may have ended before the
+-- parent was added, or an interrupted add may have failed to report it.
 local function count_at_once(id, parent, queue)
   local row = read_row(id, 'state', 'last_error')
   if not row then

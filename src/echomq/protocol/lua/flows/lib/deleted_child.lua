@@ -6,8 +6,8 @@ local function deleted_child(id, named, last_error)
   -- Older versions don't write `deleted_child`, so also look for the child's id in the parent's error.
   local killer, reason = string.match(last_error or '', '^child (%w+) failed: (%l+)$')
   local deleted = named or (is_deletion(reason) and killer)
-  -- The row names only the last deleted child. Even if that child has been counted since, others may be missing, so
-  -- check the number of outstanding children.
+  -- The parent's row names only the child that was deleted last. Even if the parent has counted that child since, it
+  -- may still wait for other deleted children. So test whether the parent has any outstanding child at all.
   if not deleted or redis.call('EXISTS', row_of(deleted)) == 1 then return nil end
   return (tonumber(redis.call('GET', row_of(id) .. ':dependencies') or nil) or 0) > 0 and deleted or nil
 end

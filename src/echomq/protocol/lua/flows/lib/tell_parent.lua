@@ -46,8 +46,8 @@ end
 local function count_down(parent)
   local row = row_of(parent)
   local left = (tonumber(redis.call('GET', row .. ':dependencies') or nil) or 0) - 1
-  -- The number of outstanding children may already be zero, because the children of an abandoned gather also decrement
-  -- the count of the next gather.
+  -- `left` can be negative: if a job abandons a gather and starts another, the children of both gathers lower the same
+  -- count. The job is then woken as usual, but the stored count stays at zero.
   if left <= 0 then tell_gatherer(parent) end
   if left < 0 then return end
   redis.call('SET', row .. ':dependencies', string.format('%.0f', left), 'KEEPTTL')
@@ -65,8 +65,9 @@ local function counted(row, child)
     or redis.call('HEXISTS', row .. ':unsuccessful', child) == 1
 end
 
--- Return the state of a parent that has not counted this child yet, or nil. Reads all its subkeys so that a wrong type
--- fails before any write: a child that is recorded but not counted would block the parent forever.
+-- Return the parent's state if it has not yet counted this child as finished, or else nil. This also reads all the
+-- parent's subkeys, so that a key of the wrong type fails the call before any write. A failure between recording the
+-- child's outcome and lowering the parent's count would leave the parent waiting forever.
 local function parent_awaiting(parent, child)
   local state = parent_state(parent)
   local row = row_of(parent)
@@ -131,9 +132,10 @@ local function tell_parent_done(id, parent, queue, result)
   return queue or also
 end
 
--- Read every key that a job's death would write, at every level of its flow, so that a wrong type fails before any
--- write. `link` is {parent, policy, queue or false, also}; `fresh` has the links of parents that this call has yet to
--- create.
+-- Read every key that a job's death would write, at every level of its flow, so that a key of the wrong type fails the
+-- call before any write. `link` describes the job's parent, as {parent id, policy, parent's queue or false, the row's
+-- `also` field}. Parents that this call has yet to create have no row to read, so `fresh` maps their ids to their
+-- links.
 local function check_ancestor_types(id, link, fresh)
   local seen = {}
   while link and link[1] do

@@ -36,7 +36,8 @@ local function admit_job(id, payload, options, due, is_parent)
     holder, payload, due, before = take_dedup_key(id, payload, due, key, options.dedup_ms or '0', way)
     if way == 'throttle_replace' or (way == 'throttle' and not holder) then note_throttler(key, sent) end
     if holder then
-      -- A lane's rule is deleted with its last job, so do not store a rule for a lane that has no jobs.
+      -- The send is a duplicate and adds no job, so store its lane rule only if the lane already has jobs. A rule is
+      -- deleted with the lane's last job, so in an empty lane it would be left behind.
       if apply_rule and best_effort('HEXISTS', base .. 'lanes:jobs', group) == 1 then wake(apply_rule()) end
       return holder, nil, sharer
     end

@@ -9,8 +9,8 @@ local function due_of(options)
   return parse_due('EMQ.SCHEDULE', mode, options[mode])
 end
 
--- Read the keys that adding the job will write, so that a key of the wrong type fails the call before any write.
--- Returns lane_claimable for the job's lane.
+-- check_admission reads the keys that adding the job will write, so that a key of the wrong type fails the call before
+-- any write. If the job has a lane, it returns how many of that lane's jobs can be claimed now.
 local rules_checked
 
 local function check_admission(options, due)

@@ -59,8 +59,9 @@ local function take_dedup_key(id, payload, due, key, span, way)
   local holder, state, window = dedup_key_holder(key)
   if holder and not replaces and (window or state ~= 'cancelling') then return holder end
   if way == 'throttle_replace' and not state then
-    -- The previous job with this key may still be live after its throttle window has ended. Reuse that job, because a
-    -- second job could overtake it, and then the old arguments would run last.
+    -- With throttle_replace, the previous job with this key may still be unfinished after its throttle window has
+    -- ended. Treat that job as the key's holder. An independent second job could overtake it, and then the old
+    -- arguments would run last.
     local last, last_state = dedup_key_holder(key, 'last:')
     if last then holder, state = last, last_state end
     if last and not window then redis.call('SET', name, last .. ':' .. span, 'PX', span) end

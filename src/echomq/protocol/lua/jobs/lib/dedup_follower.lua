@@ -18,9 +18,11 @@ local function replace_payload(id, payload)
   if redis.call('HDEL', row_of(id), 'failures') == 1 then redis.call('HDEL', row_of(id), 'latest') end
 end
 
--- Keep a follower waiting and return true, unless its predecessor has ended. If the predecessor is waiting for a retry,
--- it gets the follower's arguments and the earlier due time, so that old arguments that keep failing do not hold up the
--- new ones. A flow's parent, or a job that has recorded a step or wait (protocol §15), keeps its own arguments.
+-- If this job is a follower whose predecessor (the job that it must run after) has not ended, keep it waiting and
+-- return true.
+-- If the predecessor is waiting for a retry, it gets the follower's arguments and the earlier of the two due times, so
+-- that old arguments that keep failing do not hold up the new ones. A predecessor keeps its own arguments if it is a
+-- flow's parent, or has recorded a step or wait (protocol §15).
 local function hold_follower(id)
   local own = read_row(id, 'behind', 'due')
   if not own or not own[1] then return false end
@@ -36,8 +38,9 @@ local function hold_follower(id)
   local awaited, wait_ends = lane_wait(row[4])
   local waits = row[1] == 'scheduled' or awaited == before
   local takes_over = waits and not row[3] and redis.call('EXISTS', row_of(before) .. ':dependencies') == 0
-  -- Copy the follower's arguments to its predecessor once per send. Do so even if the arguments are equal, because they
-  -- may refer to data that has changed.
+  -- Copy the follower's arguments to the job that it waits for, whose retry will then use them. The field `passed`
+  -- ensures that this happens only once per send. Equal arguments count as new too, because they may refer to data that
+  -- has changed.
   if takes_over and redis.call('HEXISTS', row_of(id), 'payload') == 1 and redis.call('HSETNX', row_of(id), 'passed', '1') == 1 then
     restart_expiry(id, math.max(due, now))
     replace_payload(before, redis.call('HGET', row_of(id), 'payload'))

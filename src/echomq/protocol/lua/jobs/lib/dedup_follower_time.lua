@@ -1,5 +1,6 @@
--- Set the time at which a follower is next checked (protocol §7). If the follower holds a throttle key, the key's
--- window starts at that time.
+-- Reschedule a follower, a job that waits for an earlier job with the same deduplication key (protocol §7). At the time
+-- `at`, `promote` checks whether the follower may run. If the follower holds a throttle key, the key's expiry moves
+-- too, so that the throttle window starts at `at`.
 -- @include now
 -- @include key_prefix
 -- @include best_effort

@@ -21,9 +21,11 @@ local function live_state(id)
   return redis.call('EXISTS', row_of(id) .. ':dependencies') == 1 and 'active' or row[1] or 'pending'
 end
 
--- Return the holder's id and live state, or nil if the key is free. A throttle key, `<id>:<window ms>`, outlives its
--- job: the third value is then the window, and the state is nil once the job has ended. With the prefix `last:`, return
--- the newest job of a throttle_replace key instead, which may outlive the window.
+-- Return the id and the live_state of the job that holds a deduplication key, or nil if the key is free.
+-- A throttle key has the value `<id>:<window ms>`, and stays held until its window ends, even if the job ends first.
+-- For such a key, the window is returned as a third value, and the state is nil if the job has ended.
+-- If `prefix` is 'last:', look up the newest job sent with throttle_replace instead. That job may still be unfinished
+-- after the window has ended.
 local function dedup_key_holder(key, prefix)
   local value = redis.call('GET', base .. (prefix or 'de:') .. key)
   if not value then return nil end

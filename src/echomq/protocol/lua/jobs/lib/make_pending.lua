@@ -10,8 +10,8 @@ local function negated(text)
   return not digits and '0' or sign == '' and '-' .. digits or digits
 end
 
--- Add an id to its lane, or else to `pending`. Returns how many jobs became claimable. `before` is the lane's
--- lane_claimable, if the caller has it.
+-- Add a job's id to its lane, or to `pending` if it has no lane. Returns how many jobs became claimable. `before` is
+-- the lane's number of claimable jobs before this call; pass it if known, to avoid computing it again.
 local function add_pending(id, group, priority, before)
   local score = priority and negated(priority) or '0'
   if not group then return redis.call('ZADD', base .. 'pending', score, id) end
@@ -33,7 +33,8 @@ local function add_all_pending(set, ids, first, priorities)
   if n > 0 then redis.call('ZADD', set, unpack(members)) end
 end
 
--- Like add_pending, for up to 1,000 new ids. The ring needs no update if the lane was open and no lane has a limit.
+-- Like add_pending, for up to 1,000 new jobs at once. If their lane already had claimable jobs and no lane has a limit,
+-- the lane is already on the ring and all the new jobs are claimable, so the ring is not updated.
 local function add_many_pending(ids, group, priorities, before)
   add_all_pending(group and lane_of(group) or base .. 'pending', ids, 1, priorities)
   if not group or (before > 0 and not any_limit) then return #ids end

@@ -6,9 +6,9 @@
 -- @include now
 -- @include best_effort
 
--- Return the job's name as JSON, or nil if the payload is not an envelope (protocol §13). Such a job must get no entry
--- in `owed`, because no worker would ever remove it. An envelope of any version that starts with this client's usual
--- prefix is matched without decoding it.
+-- Return the job's name as JSON, or nil if the payload is not an envelope (protocol §13). A job without an envelope
+-- must get no entry in `owed`, because no worker would ever remove that entry. If the payload starts the way that this
+-- client writes envelopes, with any version number, the name is extracted without decoding the JSON.
 local function name_in_envelope(payload)
   local name = string.match(payload, '^{"v":%d+,"job":("[^"\\]*")')
   if name or not string.find(payload, '"v"', 1, true) then return name end

@@ -20,8 +20,10 @@ local function skip_absent_settings()
   any_resting = any_limit and redis.call('EXISTS', base .. 'resting') == 1
 end
 
--- Return how many of a lane's jobs could be claimed now, ignoring its rate limit. This never reads the clock, because
--- update_ring relies on an earlier result: a rest lasts until `promote` ends it. Every resting lane is in `glimit`.
+-- Return how many of a lane's jobs could be claimed now, ignoring its rate limit.
+-- A resting lane counts as closed until `promote` ends the rest, even if its time is up. This is because update_ring
+-- compares the result with an earlier one, so the result must not depend on the clock. Every resting lane is listed in
+-- `glimit`, so other lanes skip the lookup in `resting`.
 local function lane_claimable(group)
   local depth = redis.call('ZCARD', lane_of(group))
   if depth == 0 or (any_paused and redis.call('SISMEMBER', base .. 'paused', group) == 1) then return 0 end
@@ -57,7 +59,8 @@ local function update_ring(group, before)
     redis.call('RPUSH', ring, group)
     stale.write(group, (stale.read(group)), stale.head() + length)
   elseif served > 0 and redis.call('LINDEX', ring, -1) ~= group then
-    -- Append the lane only if it is not already last on the ring, as it is while a claim is serving it.
+    -- The lane has just opened, so append it to the ring. The condition skips a lane that is already the last entry,
+    -- which is the case while a claim is taking jobs from it.
     redis.call('RPUSH', ring, group)
   end
   return math.max(served - (before or 0), 0)

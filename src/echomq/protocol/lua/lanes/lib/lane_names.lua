@@ -16,7 +16,8 @@ local function lane_idle(group)
   return redis.call('EXISTS', lane_of(group)) == 0 and best_effort('HEXISTS', base .. 'gactive', group) == 0
 end
 
--- Whether the queue has no scheduled job, dead job or waiting parent, regardless of the counts in `lanes:jobs`.
+-- Whether the queue has no scheduled job, dead job or waiting parent. If so, a lane without pending or active jobs has
+-- no jobs at all, even if its count in `lanes:jobs` says otherwise.
 local function no_job_elsewhere()
   return redis.call('EXISTS', base .. 'schedule', base .. 'dead', base .. 'flow:parents') == 0
 end
@@ -34,7 +35,8 @@ local function count_lane_job(group, name, n)
   end
 end
 
--- Delete the job count and the sent rule of a lane that has no jobs left, and its name unless it has a setting.
+-- Clean up a lane that has no jobs left. This deletes its job count and the rule that came with its sends. It also
+-- deletes the lane's name, unless the lane still has a setting, such as a weight or a pause.
 local function forget_lane(group)
   best_effort('HDEL', base .. 'lanes:jobs', group)
   local is_listed = any_limit and best_effort('HEXISTS', base .. 'glimit', group) ~= 0

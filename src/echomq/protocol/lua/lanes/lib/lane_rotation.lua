@@ -7,7 +7,8 @@
 local ring = base .. 'ring'
 -- Whether `pending` was found empty. During a claim it can only refill if a job dies and releases its parent.
 local no_flat = false
--- `read_lane` returns lane_claimable and the lane's rate, if any. `rated` holds the rate limit functions, once loaded.
+-- `read_lane` returns a lane's number of claimable jobs, and its rate limit if it has one. `rated` holds the functions
+-- that enforce rate limits; read_settings defines them only if the queue has lane rules.
 local read_lane, rated, has_stale, has_weights = lane_claimable, nil, false, false
 
 local function read_settings()
@@ -46,10 +47,12 @@ local function from_lane(group, claimable, share, rate)
   return taken > before, claimable > 0
 end
 
--- Rotate the ring to the next lane that has work and take up to `share(group)` jobs from it. A lane with a key of the
--- wrong type is skipped and noted in `lane_error`. If no job is found, the ring keeps its order, minus closed lanes. A
--- claim drops a limited number of ring entries, then sets `more_lanes` and leaves the others to the next claim. `lanes`
--- is the length of the ring, which is read once and then kept up to date.
+-- from_lanes rotates the ring to the next lane that has work, and takes up to `share(group)` jobs from it. A lane with
+-- a key of the wrong type is skipped, and its error is stored in `lane_error`. If no job is found, the ring keeps its
+-- order, except that closed lanes are removed.
+-- `drops_left` limits how many closed or stale ring entries one claim may remove. When it runs out, `more_lanes` is
+-- set, and the remaining entries are left to the next claim. `lanes` is the length of the ring, which is read once and
+-- then kept up to date.
 local drops_left, lanes, weighted = 100, nil, nil
 
 local function from_lanes(share)
@@ -85,7 +88,8 @@ end
 
 local function one() return 1 end
 
--- Scripts are not rolled back, so jobs taken before a failure are still leased and returned.
+-- Claim up to `want` jobs, taking turns between the lanes and the flat jobs. Scripts are not rolled back, so if this
+-- function fails midway, the jobs that it has already taken are still leased and returned.
 local function serve_in_rotation(want, ring_length, default_weight)
   lanes = ring_length
   expect_jobs(math.min(want, lanes, 1000))

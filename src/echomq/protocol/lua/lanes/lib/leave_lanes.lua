@@ -1,6 +1,6 @@
 -- Update the lanes of up to 1,000 completed jobs, as leave_place and uncount_lane_job would for each job (protocol §6).
--- Lanes must join the ring in the order in which they open, so closed lanes are updated job by job, and open lanes in
--- bulk.
+-- A completion can reopen a lane that was at its limit, and lanes must join the ring in the order in which they reopen.
+-- So closed lanes are updated one job at a time. Open lanes are already on the ring, and are updated in bulk.
 -- The caller removes the jobs from `active`.
 -- @include check_types
 -- @include lane_names
@@ -8,7 +8,7 @@
 skip_absent_settings()
 local claimable, open_lanes, ending, in_order = {}, {}, {}, {}
 
--- Call for each job before its first write. Returns false if a key of its lane has the wrong type.
+-- Whether all the keys of a lane have the right types. Call for each completed job, before writing anything for it.
 local function is_writable(group)
   if claimable[group] then return true end
   local readable, count = pcall(check_lane_types, group)
@@ -26,7 +26,8 @@ local function note_leaving(group, pending_id)
   end
 end
 
--- Call after lowering a lane's active count by n. Returns how many of the lane's jobs became claimable.
+-- Update the ring and the lane's job count after n of its jobs have completed. The caller has already lowered the
+-- lane's active count. Returns how many of the lane's jobs became claimable.
 local function after_leaving(group, n)
   local before = claimable[group]
   local opened = (before == 0 or any_limit) and update_ring(group, before) or 0

@@ -36,9 +36,10 @@ local function stale_entries()
       stale.write(group, stale.read(group) + 1, 0)
     end
   end
-  -- Drop the ring entry that a claim has just rotated from the head to the end, if the entry is stale. An open lane's
-  -- entry is dropped only if the lane is confirmed to have another. Returns whether the entry was dropped, and the cost
-  -- of this call, where a simple drop costs 1.
+  -- Handle the ring entry that a claim has just rotated from the head to the end: remove it if it is stale. If the lane
+  -- is open, the entry is removed only once the lane's newer entry has been found, so that the lane stays on the ring.
+  -- Returns whether the entry was removed, and a measure of the work done, in which a simple removal is 1. The claim
+  -- counts that work against its limit on removals.
   function stale.drop(group, open)
     stale.head_left()
     local count, newest = stale.read(group)

@@ -1,7 +1,8 @@
 -- Make one job active once claim_flat.lua or lane_rotation.lua has picked it (protocol §5, §6).
--- Ids without a row and misplaced ids are dropped, and unrunnable or cancelled jobs become dead. None of these counts
--- as a claim. If such a job's parent cannot be notified, the job goes into `stuck`: up to 1,000 are skipped and then
--- put back.
+-- An id is dropped if it has no row, or if it is a leftover copy of a job in another state. A job that is cancelled or
+-- can never run becomes dead. None of these counts as a claim. If a job must die but its parent has a key of the wrong
+-- type, the job is added to the list `stuck` instead. A claim skips up to 1,000 such jobs, and puts them back at its
+-- end.
 -- `jobs` collects the reply: three entries that claim_reply.lua fills, then six per job.
 -- @include now
 -- @include parse_number
@@ -24,8 +25,8 @@ local function expect_jobs(n)
   if taken == 0 then jobs = new_list(3 + 6 * n) end
 end
 
--- Add the claimed jobs to `active`. Reverse order is faster, because the server finds each new member's position in a
--- small set by searching from the start.
+-- Add the claimed jobs to `active`, last job first. That order is faster, because in a small sorted set the server
+-- searches from the start for each new member's position.
 local function write_leases()
   if leased == taken then return end
   local members = new_list(2 * (taken - leased))
@@ -60,9 +61,9 @@ local function count_of(text)
   return text
 end
 
--- Activate a job that was already removed from its set; return false if there is no job to run. `served` is the lane
--- that the job came from, whose ring entry the caller updates. A job from flat `pending` can have a lane too, if
--- another client left it there; the ring is then updated here.
+-- Make a job active, after the caller has removed it from its set. Returns false if there is no job to run.
+-- `served` is the lane that the job was taken from, if any; the caller then updates the ring. A job taken from flat
+-- `pending` can belong to a lane too, if another client left it there. In that case this function updates the ring.
 local function activate_job(id, served)
   touched, reading_id, reading_lane = true, id, served
   local row = read_row(id, 'payload', 'attempts', 'failures', 'stalled', 'group', 'cancel', 'state')

@@ -1,9 +1,9 @@
 -- Build a claim's reply (protocol §12.2): {now ms, why, next ms or -1, then per job: id, payload, attempts, failures,
 -- stalled, group or '', then 'rated' if a job counted against a lane's rate limit}. `next` is the earliest time at
--- which a scheduled job or a schedule is due, or a lane's rest or a rate window ends.
--- A claim that found nothing deletes `wake`, unless flat jobs are pending. That can happen because a lane claim ignores
--- flat jobs, and a job's death can release a parent. The jobs are already active at this point, so a set of the wrong
--- type is treated as empty.
+-- which a scheduled job or a schedule is due, or a lane's rest or a rate window ends. When computing it, a set of the
+-- wrong type is treated as empty, because the claim must not fail once its jobs are active.
+-- A claim that found nothing deletes the list of wakes, unless flat jobs are pending after all. That can happen because
+-- low_level_lane_claim.lua ignores flat jobs, and because a job that dies during the claim can make its parent pending.
 -- If the claim stopped early because of stale ring entries, `why` is '' and the caller should claim again.
 -- @include activate_job
 -- @include rate_ceiling_pause

@@ -1,6 +1,7 @@
--- Call each(id, group, stalled, cancel) for up to `limit` expired leases, oldest first. Ids without a row are dropped
--- and count towards the limit. `each` ends or extends the lease, or returns false without writing. In that case, or
--- if its lane has a key of the wrong type, the job stays active; up to 1,000 such jobs are skipped.
+-- Call each(id, group, stalled, cancel) for up to `limit` jobs whose leases have expired, oldest first. An id without a
+-- row is removed instead, and counts towards the limit. The callback must either end or extend the lease, or else
+-- return false without writing. A job stays active and is skipped if the callback returns false, or if the job's lane
+-- has a key of the wrong type. The search stops after skipping 1,000 jobs.
 -- @include now
 -- @include read_row
 -- @include check_types

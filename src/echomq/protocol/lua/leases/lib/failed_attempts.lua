@@ -1,7 +1,7 @@
--- Add a failed attempt to the row's `tries`, which keeps the first attempt and the most recent ones (protocol §3). A
--- run has one entry, however often it is reported. A nil `reason` means that the lease expired, and never replaces an
--- earlier report for the run.
--- `step` is the step that raised, as run_notes.py writes it.
+-- Add a failed attempt to the row's field `tries`, which keeps the first attempt and the most recent ones (protocol
+-- §3). If the same run is reported again, the new report replaces the old one. The exception is a report with a nil
+-- `reason`, which means that the lease expired: it never replaces an earlier report.
+-- `step` describes the step that raised the error, in the format that run_notes.py writes.
 -- @include now
 -- @include read_row
 

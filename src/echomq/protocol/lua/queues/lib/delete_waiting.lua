@@ -7,7 +7,8 @@ local function delete_waiting(set, limit)
   while gone < limit and passed < 1000 do
     local ids = redis.call('ZRANGE', set, passed, passed + math.min(limit - gone, 1000) - 1)
     if #ids == 0 and not released then break end
-    -- On reaching the end of the set, start over, because a parent released meanwhile may sort before the skipped jobs.
+    -- At the end of the set, start over if a deleted job had a parent. The deletion may have released that parent into
+    -- this set, at a position before the skipped jobs, which the loop has already passed.
     if #ids == 0 then passed, released = 0, false end
     local out = {}
     for _, id in ipairs(ids) do

@@ -1,6 +1,7 @@
--- Shared by both obliterate scripts (protocol §7). Only obliterate.lua deletes the keys listed here, with the rows they
--- point to. Keys of the wrong type point to nothing and would fail the script, so they are deleted first.
--- The caller of obliterate_job has removed the job from its set.
+-- The key names and functions that obliterate.lua and obliterate_rest.lua share (protocol §7). Only obliterate.lua
+-- deletes the keys named here, together with the job rows that they list. A key of the wrong type lists no jobs, and
+-- reading it would fail the script, so delete_wrong_types deletes such keys first.
+-- Before calling obliterate_job, remove the job from its set.
 -- @include lane_counts
 -- @include delete_job
 local PLACES = { 'active', 'pending', 'schedule', 'dead', 'flow:held' }

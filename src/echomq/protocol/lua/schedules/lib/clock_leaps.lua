@@ -1,6 +1,6 @@
--- Records that let a schedule recover if the server's clock jumps ahead and is later corrected (protocol §9).
--- note_gap records that the slots from `from` up to but excluding `to` were skipped. A shorter gap within a minute of
--- the recorded gap does not overwrite it.
+-- Bookkeeping that lets a schedule recover if the server's clock jumps ahead and is later corrected (protocol §9).
+-- note_gap stores in the schedule's field `gap` that the slots from `from` up to but excluding `to` were skipped. Only
+-- one gap is stored. A new gap replaces it, unless the new gap is shorter and ends less than a minute after it.
 local function note_gap(record, from, to)
   if to <= from then return end
   local first, last = string.match(redis.call('HGET', record, 'gap') or '', '^(%d+) (%d+)$')

@@ -10,9 +10,11 @@
 -- @include note_blocked
 local now_text, owed_wakes = string.format('%.0f', now), 0
 
--- Make a schedule wait until a job ends. The job gets a `dedup` field, empty if necessary, because every path that ends
--- such a job calls free_dedup_key, which also releases the schedule. Other jobs pay nothing for this. Older clients do
--- not release the schedule, so its score is set to a time at which to check again, at increasing intervals.
+-- Make a schedule wait until a job ends. The job gets a `dedup` field, empty if necessary, because every code path that
+-- ends a job with that field calls free_dedup_key, which also releases the schedule. That way, ending any other job
+-- needs no extra check.
+-- Older clients do not release the schedule when they end the job. So the schedule is also made due in 5 to 60 seconds
+-- to check on the job, and that interval grows with `age`, the time since the last run.
 local function wait_for(id, name, record, age)
   local target = base .. 'plans:' .. name
   if id ~= record.left_id then
@@ -25,8 +27,9 @@ local function wait_for(id, name, record, age)
   return 'fired'
 end
 
--- Return the id of an unfinished earlier occurrence, if any. An occurrence left in another queue when the schedule
--- moved counts as unfinished for as long as workers keep confirming that it is.
+-- Return the id of an earlier occurrence of the schedule that is still unfinished, if any. If the schedule has moved
+-- here from another queue, its last occurrence may still be in that queue, which this script cannot read. That
+-- occurrence counts as unfinished until `left_until_ms`, a deadline that workers keep extending until it ends.
 local function former(record, last)
   return unfinished_runs(record, last)[1] or ((tonumber(record.left_until_ms) or 0) > now and record.left_id)
 end

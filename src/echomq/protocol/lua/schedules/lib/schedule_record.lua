@@ -35,8 +35,9 @@ local function stamp_of(kind, name) return schedule_record(kind, name)[2] or '' 
 
 local function is_record(key) return redis.call('TYPE', key).ok == 'hash' end
 
--- Return the registry other than `repeat` that may hold a schedule: `cron` or `plans`. An older client can register a
--- name without removing it from `plans`, so a record in `plans` counts only if the name has no other record.
+-- Return whether to look for a schedule in `cron` or in `plans`; the caller checks `repeat` separately. Older clients
+-- do not know `plans`, so they can register the same name elsewhere and leave an outdated record there. A record in
+-- `plans` therefore counts only if the name has no record in another registry.
 local function registry_of(name)
   if redis.call('EXISTS', base .. 'plans:' .. name) == 0 then return 'cron' end
   return redis.call('EXISTS', base .. 'repeat:' .. name, base .. 'cron:' .. name) == 0 and 'plans' or 'cron'

@@ -3,8 +3,8 @@
 -- @include kept_options
 -- @include lane_wait
 
--- Return a job's state and the time that goes with it. A pending job has a time only while its ordered lane waits for
--- it.
+-- Return a job's state, and a time or ''. The time is the lease deadline of an active job, or the due time of a
+-- scheduled job. A pending job has a time only while its ordered lane waits for it: the end of that wait.
 local function state_of(id, group, stored)
   local at = redis.call('ZSCORE', base .. 'active', id)
   if at then return 'active', at end
@@ -38,11 +38,12 @@ local function options_in(row)
   return options and cjson.encode(options)
 end
 
--- Return a list for one job: id, state, score on active or schedule or '', payload size, then field, value ... for the
--- LISTED fields that the row has, and for `options`. The error is truncated at `error_cap` bytes, and other values at
--- `cap`. A truncated payload adds `payload_end`, because a schedule's run stores its slot there. The second return
--- value is the approximate number of bytes read.
--- A `completed` job is read from its `:info`, and also has `result` and `result_bytes`. Without a result it is absent.
+-- Return a list that describes one job: id, state, the time from state_of, payload size, then field, value ... for the
+-- LISTED fields that the row has, and for `options`. The second return value is the approximate number of bytes read.
+-- The error is truncated at `error_cap` bytes, and other values at `cap`. If the payload is truncated, its last bytes
+-- are added as `payload_end`, because a schedule's run stores its scheduled time there.
+-- If `completed` is set, the job is read from its `:info` copy, and the list also has `result` and `result_bytes`. A
+-- completed job whose result is gone is reported as absent.
 local function describe_job(id, cap, error_cap, completed)
   local row = read_row(completed and id .. ':info' or id, unpack(LISTED))
   local result = completed and row_of(id) .. ':result'

@@ -1,6 +1,7 @@
--- Return when the first jobs of a pending set were due: {id, due ms, delay ms} per job, with 0 where unknown (protocol
--- §7). Within each priority it stops at the first job that was due as soon as it was created, since all later ids are
--- younger. One call reads at most 1 MiB of payloads. The second return value is the oldest id or ''.
+-- Return when the first jobs of a pending set became due, so that the caller can find the longest wait (protocol §7).
+-- The result has {id, due ms, delay ms} per job, with 0 where unknown. The second return value is the oldest id or ''.
+-- Within each priority, reading stops at the first job that was due as soon as it was created: the jobs after it were
+-- created later, so none has waited longer. One script call reads at most 1 MiB of payloads.
 -- @include priority_runs
 -- @include read_row
 -- @include best_effort

@@ -1,6 +1,6 @@
--- Return the first and last rank of each priority in a pending set, then the oldest id or '' (protocol §7). The set is
--- sorted by age only within each priority, so the oldest job is the first job of one of them. `size` is the size of the
--- set.
+-- Split a pending set into ranges of jobs with the same priority, and return the first and last rank of each range
+-- (protocol §7). The second return value is the oldest job's id, or ''. The set is sorted by age only within each
+-- range, so the oldest job is found by comparing the first jobs of all ranges. `size` is the size of the set.
 local function priority_runs(key, size)
   local runs, first, oldest = {}, 0, ''
   while first < size and #runs < 201 do
