@@ -84,7 +84,10 @@ def _poll(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> Jo
 
 
 def is_watched(mq: Connected, timeout_s: float | None) -> bool:
-    """Whether a wait needs a check for a worker: it is on a test's server, and may last longer than `PATIENCE_S`."""
+    """Whether a wait for a result should check that a worker serves the job's queue.
+
+    That is so in a test that uses a server, if the wait may last longer than `PATIENCE_S`.
+    """
     return mq.backend.test is not None and mq.backend.eager is None and (timeout_s is None or timeout_s > PATIENCE_S)
 
 

@@ -121,9 +121,10 @@ class Client:
         return queue if queue.startswith(self._prefix) else check_queue(self._prefix + queue)
 
     def warn_if_undeclared(self, queue: str, *, above: int = 0) -> None:
-        """Warn, once per queue, if no worker of this app serves it. An app with no queues never warns.
+        """Warn, once per queue, if no worker of this app serves the queue. An app with no queues never warns.
 
-        Call this directly from a public method, or pass the number of extra stack frames as `above`.
+        The warning should point at the user's code. So call this directly from a public method, or pass the number of
+        extra stack frames as `above`.
         """
         if queue in self._checked_queues or not (queues := self.queues):
             return

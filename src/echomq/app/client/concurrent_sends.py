@@ -27,7 +27,7 @@ The threshold doubles with each flush in one loop iteration, so that many sends 
 """
 
 BufferedSend: TypeAlias = "tuple[str, bytes, asyncio.Future[Admission]]"
-"""A job's id, its payload, and the future for its verdict."""
+"""A send that waits in the buffer: the job's id, its payload, and the future for the server's answer."""
 Verdicts: TypeAlias = "Sequence[asyncio.Future[Admission]]"
 
 
@@ -42,7 +42,10 @@ class ConcurrentSends:
         """The current flush threshold; 0 until the first send of a loop iteration."""
 
     def send(self, queue: str, job_id: str, payload: bytes) -> asyncio.Future[Admission]:
-        """Buffer a job until the end of this loop iteration at the latest. The future resolves like `jobs.enqueue`."""
+        """Buffer a job, to be sent by the end of this event loop iteration.
+
+        The returned future gets the same result as a `jobs.enqueue` call would.
+        """
         if not self._flush_at:
             self._flush_at = FLUSH_AT
             self.loop.call_soon(self._end_iteration)
@@ -92,7 +95,7 @@ class ConcurrentSends:
 
 
 class _Verdicts(asyncio.Future[tuple[Admission, ...]]):
-    """The future of a bulk call. It passes each verdict, or the error, on to the individual callers."""
+    """The future of a bulk enqueue call. It passes each job's result, or the call's error, to that job's sender."""
 
     def __init__(self, verdicts: Verdicts, *, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(loop=loop)

@@ -42,7 +42,8 @@ class _LoopConnector:
 
     async def get(self) -> AsyncConnector:
         if not self._opening.done():
-            # Unlike a plain await, this keeps connecting for the other callers if this one is cancelled.
+            # Use `asyncio.wait`, because with a plain await, cancelling this caller would also cancel the connection
+            # attempt that other callers are waiting for.
             await asyncio.wait([self._opening])
         connector = self._opening.result()
         if self.concurrent_sends is None:
@@ -245,7 +246,10 @@ class Connections:
                 loop.call_soon_threadsafe(_close_soon, connector)
 
     def after_fork(self) -> None:
-        """Forget the parent's connectors, so that the child leases an id node before it mints its first id."""
+        """Forget the parent process's connectors after a fork.
+
+        The child then connects again before it creates any job id, and so leases its own node number for its ids.
+        """
         fork.kept_from_finalizers.append(tuple(self._by_loop.values()))
         self._by_loop.clear()
         self._blocking = self._last_sends = None

@@ -84,7 +84,10 @@ class _Numbering:
         self._ids: Iterator[str] = iter(others if chosen else [minted or first, *others])
         self._now_ms = now_ms
         self._shared: dict[int, dict[str, str]] = {}
-        """The options of each job that has several parents, keyed by the parents' `shares` number."""
+        """For each job that has several parents, its options dict, to which the further parents are added.
+
+        The key is the `Planned.shares` number that those parents have in common.
+        """
         self.nodes, options = self._siblings(tops)
         options[0].update({**link, "once": "1"} if chosen else link)
 
@@ -110,7 +113,8 @@ class _Numbering:
             if sent.expires_ms is not None and (children or planned.shares):
                 options["expires_in"] = str(sent.expires_ms)
             previous_shares = planned.shares if children or shares_child else 0
-            # Send the priority in the node itself, where older workers look for it if they finish adding the flow.
+            # Move the priority from the options to the node's own field. A worker may have to finish adding the flow,
+            # and older workers look for the priority there.
             priority = int(options.pop("priority", 0))
             nodes.append(Node(job.queue, job_id, payload, children, planned.on_death, shares_child, priority, options))
             all_options.append(options)
@@ -132,7 +136,7 @@ def _add(top: Planned, nodes: Sequence[Node]) -> Plan[Admitted]:
         except ServerFullError:
             if not (reply_lost and (yield from flows.was_added(root))):
                 raise
-            return added  # the first try added the flow, and that is what filled the server
+            return added  # the first try added the flow, and the server has since become too full to accept the resend
         except StateError as error:
             refusal, detail = decode_refusal(error.reply)
             if refusal is not Refusal.FLOW_HELD:
@@ -153,6 +157,7 @@ def _add(top: Planned, nodes: Sequence[Node]) -> Plan[Admitted]:
             error.add_note(note)
             raise
         else:
-            # The ids are new, so if a resend finds them taken, the first try added those jobs.
+            # If an earlier reply was lost, report success even if the server says that the ids are taken. The ids are
+            # new, so only the earlier try can have added jobs under them.
             return added if reply_lost else Admitted(verdicts[root.id], root.id)
     raise AssertionError("unreachable")

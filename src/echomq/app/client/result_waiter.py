@@ -1,7 +1,8 @@
 """Wait for jobs to end, with one subscription per queue and event loop.
 
-A job's end is published on the queue's `results` channel. Jobs are polled, up to a thousand per call, on such a message
-and once a second in case one was lost. With no waiters, polling stops and the subscription is soon dropped.
+A job's end is published on the queue's `results` channel. The job's status is read when such a message arrives. In case
+a message is lost, the awaited jobs are also polled once a second, up to a thousand per call. With no waiters, polling
+stops and the subscription is soon dropped.
 """
 
 from __future__ import annotations
@@ -172,7 +173,8 @@ class QueueWaiter:
         messages = self._listener.subscribe(keys(self.queue).results, buffer=_BUFFER)
         for pause_s in chain(_PAUSES_S, repeat(POLL_S)):
             try:
-                # Connect before subscribing, or connecting would send the subscription a second time.
+                # Open the connection with a PING first. Otherwise the subscription would be sent twice, because a
+                # connector sends its subscriptions whenever it connects.
                 if self._listener.wire is None:
                     await self._listener.execute("PING")
                 return await messages.__aenter__()

@@ -134,7 +134,7 @@ class Place(Enum):
     ENVELOPE = auto()
     """The option is stored in the payload (protocol §13), where only workers read it."""
     ENVELOPE_END = auto()
-    """The option is stored at the end of the payload, where scripts find it, as a timestamp computed at send time."""
+    """The option is converted to a timestamp at send time, and stored at the end of the payload, where Lua reads it."""
 
 
 class Use(Flag):
@@ -143,7 +143,10 @@ class Use(Flag):
     JOB = auto()
     """The option is allowed in `@mq.job(...)`, and that default is sent with every job."""
     CODE = auto()
-    """The option is allowed in `@mq.job(...)`, and that default is not sent: it is the same field of `JobOptions`."""
+    """The option is allowed in `@mq.job(...)`, but that default is not sent with each job.
+
+    It is kept in the field of the same name in the job's `JobOptions`.
+    """
     CHILD = auto()
     """The option is allowed on a child job in a flow."""
     CALLBACK = auto()
@@ -280,7 +283,10 @@ _row_options: Final = attrgetter(*_IN_ROW)
 _AS_TEXT: Final = tuple(
     name for name in _IN_ROW if name not in ("debounce_or_throttle", "dedup", "lane_by", "lane", "priority")
 )
-"""The options stored in a job's row that the server takes as text under their own names. They bypass `options_of`."""
+"""The options in a job's row that need no conversion by `options_of`.
+
+Each is sent to the server as text, under its own name.
+"""
 _server_option_values: Final = attrgetter("when.at_ms", "when.delay_ms", "lane", "priority", *_AS_TEXT)
 _EXPIRY: Final = re.compile(rb',"expires_ms":\d+}$')
 
@@ -333,13 +339,19 @@ class SendOptions(Record, frozen=True, dict=True):
     on_success: str | None = None
     on_failure: str | None = None
     send_on_dead: str | None = None
-    """The name of this send's `on_dead` callback. Like the other callback names, it overrides the worker's code."""
+    """The name of the `on_dead` callback given for this send.
+
+    Like `on_success` and `on_failure`, it overrides the callback in the job's definition.
+    """
     on_dead: str | None = None
     """The name of the `on_dead` callback in the job's definition, in case the job dies outside a worker."""
     debounce_or_throttle: Debounce | Throttle | None = None
     """Set by `debounce(...)` and `throttle(...)`, which put their key in `dedup` too."""
     lane_by: str | None = None
-    """The parameter whose value names the lane. Until `in_lane` applies a call's arguments, `lane` is only a prefix."""
+    """The name of the job's parameter whose value selects the lane.
+
+    If this is set, `lane` holds only a prefix of the lane's name until `in_lane` appends the argument's value.
+    """
     lane_rule: str | None = None
     """The job's `lane_limit` and `lane_rate`, as the server stores them."""
     before_hooks: SendOptions | None = None
@@ -470,7 +482,10 @@ class SendOptions(Record, frozen=True, dict=True):
 
     @property
     def _has_row_options(self) -> bool:
-        """Whether any row option is set. The due time does not count, because simpler verbs support it."""
+        """Whether any option is set that is stored in the job's row, and so needs the general enqueue verb.
+
+        The due time does not count, because simpler verbs support it.
+        """
         return any(_row_options(self)) or self.own_id is not None
 
     @property

@@ -40,8 +40,8 @@ def any_ordered(jobs: Iterable[Send]) -> bool:
 def sections(jobs: Sequence[Send]) -> Iterator[slice]:
     """Split jobs into sections that must be sent one after another, to keep the order of ordered lanes.
 
-    Within a section, flows may be sent last, concurrently. So a section ends before a job that shares an ordered lane
-    with one of the section's flows.
+    Within a section, flows may be sent concurrently and after the plain jobs, so a later job could overtake a flow. To
+    prevent that, a new section starts at any job that shares an ordered lane with a flow in the current section.
     """
     start = 0
     flow_lanes: Lanes = set()

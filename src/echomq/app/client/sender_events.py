@@ -64,8 +64,8 @@ def observed(work: Call[T] | Plan[T], *, events: bool) -> Call[T] | Plan[T]:
 class _CallObserver:
     """Watches a verb's calls for added flow nodes, added schedule runs and cancelled waiting jobs.
 
-    An ordinary send announces its job itself, because only the sender knows whether it will retry a taken id with a new
-    one.
+    Ordinary sends are not watched here, but announce their own jobs. If an id turns out to be taken, only the sending
+    code knows whether the job will be sent again under a new id.
     """
 
     def __init__(self, *, events: bool) -> None:
@@ -121,7 +121,10 @@ class _CallObserver:
 
 
 def _steps_of(script: str, call: Call[Any], reply: Reply, value: Any) -> Iterator[Step]:
-    """Turn the raw and the decoded reply of a watched script into telemetry steps."""
+    """Yield the reports for observers (`Added` or `Cancelled`) that follow from a script's reply.
+
+    `reply` is the raw reply, and `value` is its decoded form.
+    """
     from echomq.runtime.events.observers import Added, Cancelled
 
     queue = queue_of(call.keys[0].encode()) or ""

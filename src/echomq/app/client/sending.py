@@ -43,7 +43,7 @@ BATCH_SIZE: Final = 2_000
 """Jobs per round trip."""
 BATCH_BYTES: Final = 16 * 1024 * 1024
 PART_SIZE: Final = 200
-"""An async batch is sent in parts of this size, so the server works on one while the next is packed."""
+"""An async batch is sent in parts of this many jobs, so that the server works on one while the next is prepared."""
 
 _MAX_REPEATS: Final = 10
 """The limit on resends, in case the send itself makes the server or a proxy close the connection."""
@@ -61,7 +61,8 @@ Sent: TypeAlias = tuple[list[Send], list[str], list[Answer]]
 
 def send(mq: Connected, job: Send, payload: bytes, in_watch: bool = False) -> Admitted:
     """Enqueue an envelope that has no expiry yet. The reply has a new id, or that of the job holding the dedup key."""
-    # Check here and not in a wrapper function, which would add a function call to every send.
+    # If a middleware wants the outcome of each send, repeat this call inside a `WatchedSend`. A wrapper function would
+    # do the same, but would add a function call to every send.
     if mq.send_hooks and not in_watch and is_watched(mq):
         with WatchedSend(mq, [job]) as watch:
             return watch.admitted(send(mq, job, payload, in_watch=True))
@@ -143,7 +144,7 @@ class _Tries:
         self.id = job.options.id or minted
         """The id of the next try."""
         self._minted = minted
-        """An id minted just before the first try with `self.id`. Its timestamp gives the time of that try."""
+        """An id created just before `self.id` was first sent. The timestamp in it shows how long ago that was."""
         self._mq = mq
         self._job = job
         self._other_ids = fresh_ids(f"job {job.name!r}", mint)
@@ -189,7 +190,8 @@ class _Tries:
     def _may_repeat(self) -> bool:
         """Return whether another try is safe, and within the app's `patience` time limit."""
         dedup, limits = self._job.options.dedup, self._mq.backend.connections.options()
-        if dedup is not None and dedup.replace:  # replacing a payload stores no new id
+        # A send that replaces a job's payload stores no new id, so the server could not recognize a resend.
+        if dedup is not None and dedup.replace:
             return False
         age_s = max(0, wall_clock_ms() - unix_ms(self._minted)) / 1_000
         if self._repeats and (age_s >= (limits.patience or 0) or self._repeats >= _MAX_REPEATS):
@@ -222,8 +224,8 @@ class _Batch:
     def _add_calls(self, job_indexes: Iterable[int]) -> None:
         """Build the calls for the jobs at these indexes.
 
-        Within a queue, the jobs that have options stay in the given order, because lanes take turns in the order of
-        their first jobs.
+        Within a queue, the jobs that have options are sent in the given order. That matters for jobs in lanes, because
+        lanes take turns in the order in which their first jobs arrived.
         """
         plain: defaultdict[str, list[int]] = defaultdict(list)
         with_options: defaultdict[str, dict[int, bytes]] = defaultdict(dict)
@@ -273,7 +275,8 @@ class _Batch:
     def may_overlap(self) -> bool:
         """Whether to prepare the next batch while this one is being sent.
 
-        False if a next batch is unlikely, or if its ids must come after those of a flow in this batch.
+        False if this batch is not full, so that it is probably the last. With flows in the batch, it is False only if
+        one of them uses an ordered lane, because the next batch's ids must then be created after that flow's.
         """
         if self._flows:
             return not any_ordered(self._sends[at] for at in self._flows)
@@ -343,7 +346,10 @@ def batch_size(mq: Connected) -> int:
 
 
 def send_batches(mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent], None]) -> None:
-    """Send each chunk as a batch, and `record` it. The next one is prepared while the previous one is being sent."""
+    """Send each chunk of jobs as a batch, and pass the outcome to `record`.
+
+    The next batch is prepared while the previous one is being sent.
+    """
     with WatchedSend(mq) as watch:
         _send_batches(mq, map(watch.reads, chunks), partial(watch.records, record))
 
@@ -380,7 +386,10 @@ def _send_batches(mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent
 
 
 async def asend_batches(mq: Connected, chunks: Iterable[Chunk | None], record: Callable[[Sent], None]) -> None:
-    """Async version of `send_batches`. It sends each batch in parts, and lets other tasks run at each None chunk."""
+    """Async version of `send_batches`. It sends each batch in parts.
+
+    A None in `chunks` holds no jobs, and only lets the event loop run other tasks.
+    """
     send_chunks = _asend_batches if mq.backend.eager is None else _asend_eagerly
     with WatchedSend(mq) as watch:
         await send_chunks(mq, map(watch.reads, chunks), partial(watch.records, record))

@@ -22,8 +22,8 @@ from echomq.protocol.verbs.flows import OnDeath
 REMEMBER_MS: Final = 3_600_000
 """The minimum `result_ttl` of a job stored with its id. A repeated send is detected only while the result is kept."""
 
-# An own id is stored both outside and inside the envelope. A version of EchoMQ that doesn't support it then rejects the
-# row, instead of sending the job without it.
+# The options that are stored next to the envelope. `own_id` is among them although it is in the envelope too, so that a
+# version of EchoMQ without own ids rejects the stored call, instead of sending the job without its own id.
 _OUTSIDE_ENVELOPE: Final = [
     option.name for option in OPTIONS if option.place is not Place.ENVELOPE or option.name == "own_id"
 ]
@@ -44,9 +44,9 @@ class _Stored(_Job, frozen=True):
 
 
 def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
-    """Serialize a job as text. Return the job, with an id assigned and its `result_ttl` raised, and the text.
+    """Serialize a job as text. `payload` has no expiry yet.
 
-    `payload` has no expiry yet.
+    Return (job, text). The returned job has an id, and a `result_ttl` of at least `REMEMBER_MS`.
     """
     if job.options.dedup is not None and job.options.dedup.replace:
         raise InvalidInputError(
@@ -102,7 +102,10 @@ def _loaded(stored: _Job, waited_ms: int, job_id: str) -> Planned:
 
 
 def _subtract_wait(options: SendOptions, waited_ms: int) -> SendOptions:
-    """Subtract the time since the call was stored from its delay, and any remainder from its `expires`."""
+    """Adjust a stored call's options for the time that it has waited to be sent.
+
+    That time is subtracted from the delay. If it exceeds the delay, the excess is subtracted from `expires`.
+    """
     if options.when.at_ms is not None:
         return options
     left_ms = (options.when.delay_ms or 0) - waited_ms

@@ -25,7 +25,7 @@ class StreamListener:
         self._receiver: PushReceiver | None = None
 
     def read(self) -> list[Item]:
-        """Return the next items, or an empty list if none has arrived by the end of the reader's pause."""
+        """Return the next items, or an empty list if there are none after waiting for `reader.pause_s` seconds."""
         items = self.reader.take(self._pause()) if self.reader.pause_s else None
         return self._job.mq.run(self.reader.poll()) if items is None else items
 

@@ -24,7 +24,7 @@ _log: Final = logging.getLogger("echomq")
 _MAX_PUSHES: Final = 32
 """The size of the push buffer. A listener that falls further behind loses the oldest pushes."""
 _IDLE_S: Final = 5.0
-"""A receiver closes after a period of this length in which its listener has not asked for pushes."""
+"""How long a `PushReceiver` stays subscribed while its listener does not ask for published items."""
 _RETRY_S: Final = 5.0
 
 
@@ -94,7 +94,8 @@ class PushReceiver:
     async def _receive(self) -> None:
         await self._connections.for_this_loop()
         connector = self._connections.listener()
-        if connector.wire is None:  # connect first, or the connect would subscribe a second time
+        # Open the connection first, or the subscription would be sent twice: once here, and once on connecting.
+        if connector.wire is None:
             await connector.execute("PING")
         async with connector.subscribe(self._channel, buffer=_MAX_PUSHES) as messages:
             self._add(None)

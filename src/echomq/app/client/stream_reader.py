@@ -30,7 +30,7 @@ _LONGEST_PAUSE_S: Final = 0.25
 _PAUSE_WITH_PUSHES_S: Final = 2.0
 """The time between polls while items arrive by pub/sub. A poll is then needed only if a push or the worker is lost."""
 _PAUSE_AFTER_RUN_S: Final = 0.002
-"""The pause after a run's last push. It is short because the result is stored soon afterwards."""
+"""The time until the next poll once a run has published its last items. It is short because the result follows soon."""
 
 
 class Position(NamedTuple):
@@ -82,7 +82,10 @@ class StreamReader:
         self._seen = seen
         self._token = b""
         self._at = Position()
-        """The read position in the run identified by `_token`. After a retry, it has to catch up with `_seen`."""
+        """How far the items of the job's current run (identified by `_token`) have been read.
+
+        A retry yields its items from the start again, so this is then behind `_seen` until it catches up.
+        """
         self._checksums = array("I")
         """The checksum after each item read so far, used to detect the first item that differs in a retry."""
         self._last_push: output.Push | None = None
@@ -197,11 +200,15 @@ class StreamReader:
         return StreamRestartedError(f"job {self._job.id} has run again and yielded other items: read it from the start")
 
     def _set_pause(self) -> None:
-        """Set the time until the next poll. Without pushes, it is a tenth of the time since the job's last item."""
+        """Set the time until the next poll.
+
+        Unless items are arriving by pub/sub, it is a tenth of the time since the job's last item, within fixed bounds.
+        """
         quiet_s = time.monotonic() - self._last_item_at
         self._pause_s = min(max(quiet_s / 10, _SHORTEST_PAUSE_S), _LONGEST_PAUSE_S)
         push = self._last_push
-        # If the last push covered all the items read so far, pushes are keeping up and can be relied on.
+        # If the latest published message ends exactly at the read position, pub/sub is keeping up. Then poll rarely,
+        # unless the run has ended and its result is about to be stored.
         if push is not None and push.token == self._token and push.total == self._at.items:
             after_run_s = min(max(quiet_s, _PAUSE_AFTER_RUN_S), self._pause_s)
             self._pause_s = after_run_s if push.run_has_ended else _PAUSE_WITH_PUSHES_S

@@ -18,7 +18,7 @@ _Sent = TypeVar("_Sent", bound=tuple[list[Send], list[str], list[Any]])
 
 @dataclass(frozen=True, slots=True)
 class Watcher:
-    """Wraps the `before_enqueue` hook of a middleware that also gets each send's outcome, through `_after_send`."""
+    """A `before_enqueue` hook, paired with the `_after_send` method by which its middleware learns each outcome."""
 
     mq: Connected | None
     before: SendHook
@@ -35,7 +35,10 @@ def is_watched(mq: Connected) -> bool:
 
 
 class WatchedSend:
-    """A context manager around a send, which notifies the watchers on exit. Without watchers, it keeps no jobs."""
+    """A context manager around a send, which reports the outcome to each `Watcher` hook on exit.
+
+    If the app has no such hook, the jobs are not collected.
+    """
 
     def __init__(self, mq: Connected, jobs: Iterable[Send] = ()) -> None:
         self.mq, self.began_ns = mq, time.time_ns()

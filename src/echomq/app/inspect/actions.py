@@ -54,7 +54,7 @@ class Targets(NamedTuple):
 
     jobs: list[FoundJob]
     skipped: int = 0
-    """The number of other jobs that were skipped because the search text matches only the name of their wait."""
+    """How many jobs were left out because the search text occurs only in the name of their sleep, signal or gather."""
 
     def skipped_note(self, wait_filter: str) -> str:
         """Return a note about the skipped jobs, if any. `wait_filter` is the user-facing name of `waits_for`."""
@@ -77,7 +77,10 @@ class Outcome(NamedTuple):
 
     @property
     def besides(self) -> str:
-        """The end of the summary: how many other jobs of the flows were retried, and how many had been cancelled."""
+        """The text to append to the message that reports a retry.
+
+        It says how many other jobs of the same flows were retried too, and how many of the jobs had been cancelled.
+        """
         along = f", and {self.along:,} more of the same flows" if self.along else ""
         return along + (f"; {self.cancelled:,} had been cancelled" if self.cancelled else "")
 

@@ -22,7 +22,7 @@ Mask: TypeAlias = Callable[[str, Any], object]
 
 _HIDDEN: Final = "(hidden)"
 _RECORD_FIELDS: Final = frozenset(("id", "name", "queue", "args", "kwargs"))
-"""Fields that the argument of every callback has."""
+"""The fields by which a callback's argument (a `Success` or a `Failure`) is recognized in JSON."""
 
 _NO_CODECS: Final = Codecs(None)
 _as_json: Final = json.JSONEncoder(ensure_ascii=False, default=str).encode

@@ -32,7 +32,10 @@ def any_kept(queues: Sequence[str]) -> Plan[bool]:
 
 
 class CompletedWalk:
-    """Merges the queues' completed jobs by end time. A `Mark` is an end time and an id, so it works for all queues."""
+    """Reads the completed jobs of several queues as one list, ordered by end time.
+
+    The position in that list (a `Mark`) is an end time and a job id, so one position serves for all the queues.
+    """
 
     def __init__(self, queues: Sequence[str], after: Mark, times: TimeRange, cut: Cut, *, newest_first: bool) -> None:
         first, last = (times.until, times.since) if newest_first else (times.since, times.until)
@@ -41,7 +44,8 @@ class CompletedWalk:
         self._last_ms = last.ms if last else None
         self._cut = cut
         self._skips_unreadable = len(queues) > 1
-        # The empty id sorts before every other id, so this mark comes before all jobs of its millisecond.
+        # A new listing starts at the edge of the time range. The empty id sorts before every other id, so this position
+        # comes before all jobs that ended in that millisecond.
         start = (str(first.ms + newest_first), b"") if first and after == START else after
         self._to_read = dict.fromkeys(queues, start)
         self._read: dict[str, tuple[deque[tuple[Mark, JobView]], Mark | None]] = {}

@@ -26,7 +26,10 @@ class Revival:
     """The jobs in `levels` that were not requested, but must be retried too."""
     cancelled: set[Place]
     refused: dict[Place, Place]
-    """Maps each requested job that can never run to the job (itself or a descendant) whose child was deleted."""
+    """The requested jobs that cannot be retried, because a job that they depend on was deleted.
+
+    Each maps to the deleted job's parent, which is either the requested job itself or one of its descendants.
+    """
 
 
 def revival(chosen: Collection[Place], scope: Scope) -> Plan[Revival]:
@@ -124,7 +127,10 @@ class _Flows:
         return first + last
 
     def hopeless(self) -> dict[Place, Place]:
-        """Map each job that would wait forever to the job (itself or a descendant) whose child was deleted."""
+        """Find the jobs that would wait forever if retried, because a job that they depend on was deleted.
+
+        Each maps to the deleted job's parent, which is either the job itself or one of its descendants.
+        """
         found = {place: place for place, job in self.jobs.items() if job.lacks_a_child}
         frontier = dict(found)
         while frontier := {

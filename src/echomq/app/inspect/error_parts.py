@@ -24,7 +24,10 @@ _CODE: Final = re.compile(
 """Matches a traceback frame with its source lines, and the text that Python prints between exceptions."""
 
 _CHILDREN: Final = re.compile(r"(?:(?:discarded: )?child (?:JOB\w{11}|\*) failed: )+")
-"""Matches the prefix that `tell_parent.lua`, or a job that gathers, adds to a child's error, once per generation."""
+"""Matches the "child ... failed: " prefixes of a parent's error, of which there is one per generation.
+
+`tell_parent.lua`, or a job that gathers, adds such a prefix when it passes a child's error on to the parent.
+"""
 _TYPE: Final = re.compile(r"[^\W\d][\w.<>]*(?:: |$)|")
 _NUMBERED: Final = r"(?=[^\W\d]*\d)\w+"
 _VARIABLE: Final = re.compile(
@@ -47,8 +50,8 @@ def headline(error: str | None) -> str:
 def says(error: str, text: str, *, match_case: bool) -> bool:
     """Whether an error matches a search text.
 
-    The text must occur in the error's `messages`, or be a line with wildcards, as shown for a group of failures, that
-    matches the error.
+    The text matches if it occurs in the error's `messages`. It may also be a line with `*` for ids and numbers, as
+    shown for a group of failures, and is then compared with the error's first line.
     """
     fold = str if match_case else str.casefold
     if fold(text) in fold(messages(error)):
@@ -67,12 +70,12 @@ def line_of(error: str | None) -> str:
 
 
 def pattern_of(line: str) -> str:
-    """Return an error's first line with a star for each id and number. The type stays, even with a digit in it."""
+    """Return an error's first line with `*` for each id and number. Digits in the exception's type name are kept."""
     return "".join(_ANY if at % 2 else part for at, part in enumerate(_parts(line)))
 
 
 def cause_of(line: str) -> str:
-    """Return the pattern of an error's first line. For a parent that a child killed, return the child's pattern."""
+    """Return `pattern_of` an error's first line. If the job died because a child failed, use the child's error."""
     return pattern_of(line[found.end() :] if (found := _CHILDREN.match(line)) else line)
 
 

@@ -56,7 +56,8 @@ def failures(
 
     Return the groups, largest first, and the queues that have more than `scan` jobs to examine.
 
-    A job that is being retried has not ended, so it counts if it was sent before the end of `times`.
+    `times` selects dead jobs by their time of death. A retrying job has not ended, so it is included if it was sent
+    before the end of `times`.
     """
     found: list[FailureInfo] = []
     unfinished: list[str] = []

@@ -34,7 +34,10 @@ _MAX_CALLS: Final = 600
 _MAX_GUESSES: Final = 60
 """The most id blocks to read speculatively, only because they are adjacent to a job of the flow."""
 _MAX_FORWARD_GUESSES: Final = 24
-"""After this many speculative blocks, stop scanning forward through ids, which would take too long in a large flow."""
+"""The most id blocks to read speculatively before the forward scan for a flow's missing children gives up.
+
+Without a limit, that scan would take too long in a large flow.
+"""
 _MAX_QUEUES: Final = 50
 _SCAN: Final = 1_000
 
@@ -45,7 +48,10 @@ _Block: TypeAlias = tuple[int, int]
 
 
 class FlowGraph:
-    """The jobs and links read so far. This includes unrelated jobs, but nothing links those to the flow."""
+    """The jobs that have been read while searching for a flow, and their parent and child relations.
+
+    It may include unrelated jobs that have adjacent ids, but no relation connects those to the flow.
+    """
 
     def __init__(self, queue: str, job_id: str, scope: Scope) -> None:
         self.jobs: dict[str, Links] = {}
@@ -151,7 +157,10 @@ def _blocks_near(job_id: str, first: int, last: int) -> list[_Block]:
 
 
 def _ids_in(block: _Block) -> list[str]:
-    """Return a block's ids in the order of `Minter`, whose sequence overflows into the next millisecond."""
+    """Return the job ids in a block, in the order in which `Minter` creates them.
+
+    When the sequence number in an id overflows, the ids continue with the next millisecond.
+    """
     node, first = block[0] << SEQUENCE_BITS, block[1] * _BLOCK
     numbers = (
         tick >> SEQUENCE_BITS << TIME_SHIFT | node | tick & MAX_SEQUENCE for tick in range(first, first + _BLOCK)

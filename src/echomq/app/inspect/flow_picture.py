@@ -29,9 +29,12 @@ _MAX_JOBS: Final = 250
 _CHILDREN_KEPT_MS: Final = 86_400_000
 """How long a completed parent keeps the record of its children. `expire_parent_keys.lua` has the same number."""
 _TOP: Final = ""
-"""The key of a virtual root, the parent of a flow's last jobs. A chain that ends with a group has several last jobs."""
+"""The key of a virtual root, which acts as the parent of a flow's last jobs.
+
+The root is needed because a flow can have several last jobs, as when a chain ends with a group.
+"""
 _REST: Final = "+"
-"""This prefix plus a parent's id is the key of the part that counts the parent's collapsed children."""
+"""The key prefix for a picture's summary of the children that are not shown. The parent's id follows the prefix."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +81,8 @@ class FlowPart:
 def may_be_in_a_flow(seen: JobDetails) -> bool:
     """Whether it is worth searching for a job's flow.
 
-    Without `keep_info`, a completed job has no record of its parent.
+    It is if the job records a parent or children, or may have lost those records. A completed job forgets its children
+    after a day and, without `keep_info`, has no record of its parent.
     """
     job = seen.job
     has_forgotten = job.state is State.COMPLETED and job.now_ms - (job.finished_ms or 0) >= _CHILDREN_KEPT_MS
@@ -135,7 +139,8 @@ class _Shape:
         self.wanted, self.near = {job_id}, set[Near]()
         self.may_search = self._lacks_children = False
         tops = set[str]()
-        # A descendant may have other parents, which may lead to more of the flow's last jobs.
+        # Climb to the flow's last jobs, then lay out their descendants. Repeat until nothing new is found, because a
+        # descendant may have other parents, which may lead to more last jobs.
         while more := self._tops_above([job_id, *filter(graph.jobs.__contains__, self.below)]) - tops:
             tops |= more
             self._descend(tops)
@@ -144,7 +149,8 @@ class _Shape:
         if len(tops) == 1 and graph.state(top := min(tops)) == "completed" and not graph.parents[top]:
             self.near.add((top, -REACH, 0))
             self.wanted.update(parent for job in graph.jobs.values() for _, parent in job.parents[:1])
-            # A completed parent forgets its children after a day, and then only the children record the link.
+            # If the job lists no completed children, search for them too. A completed parent forgets its children after
+            # a day, and then only the children record the relation.
             self._lacks_children |= not graph.jobs[top].processed.total
         # If the flow has more last jobs, they are siblings of those found and so have nearby ids.
         reach = REACH if len(tops) > 1 else 1
@@ -214,7 +220,8 @@ class _Shape:
         if above := next(iter(graph.parents[parent]), _TOP):
             siblings = graph.count_children(above)
             self.near.add((min(graph.children[above]), siblings, siblings + FEW))
-        # The last job of a flow may have been given its id in advance, by its sender or by a job that gathers it.
+        # Fall back to searching the queues if the parent is a flow's last job. Its id may have been assigned in
+        # advance, by its sender or by a job that gathers it, and then its children's ids are not nearby.
         self.may_search |= above not in graph.jobs or graph.jobs[above].gathers
 
     def _count_rest(self, parent: str, members: list[str], chosen: set[str], total: int) -> Counter[str]:
@@ -222,7 +229,8 @@ class _Shape:
         if (job := graph.jobs.get(parent)) is None:
             return Counter(_kind(graph.state(member)) for member in members if member not in chosen)
         shown = Counter(map(graph.state, chosen))
-        # A failed child stays in its parent's record while it is retried. It counts as dead only if the parent is dead.
+        # A child stays in its parent's list of failed children while it is being retried. So count the children in that
+        # list as dead only if the parent is dead too.
         dead = min(max(job.ignored.total + job.failed.total * (job.state == "dead") - shown["dead"], 0), rest)
         completed = rest if job.state == "completed" else max(job.processed.total - shown["completed"], 0)
         completed = min(completed, rest - dead)
@@ -249,9 +257,9 @@ class _Shape:
                 self.below[last] = [self.below.pop(key) for key in stretch[1:]][-1]
 
     def levels(self) -> dict[str, int]:
-        """Return each part's level in the picture. A part is placed on the highest level that is below all its parents.
+        """Return the level of each job or summary in the picture.
 
-        Within a level, siblings are adjacent.
+        Each is placed on the highest level that is below all its parents. Within a level, siblings are adjacent.
         """
         waiting = Counter(child for children in self.below.values() for child in children)
         depths, order = defaultdict[str, int](int), [_TOP]

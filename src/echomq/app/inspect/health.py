@@ -8,10 +8,10 @@ from typing import Final
 from echomq.app.inspect.overview import QueueOverview
 
 LATE_MS: Final = 60_000
-"""How long a scheduled job or a schedule may be overdue."""
+"""How long a scheduled job or a schedule may be overdue before its queue counts as unhealthy."""
 
 LAPSED_MS: Final = 5_000
-"""How long a lease may stay expired. A live worker recovers the job after one second."""
+"""How long a lease may stay expired before its queue counts as unhealthy. A live worker recovers the job after 1 s."""
 
 
 class QueueProblem(StrEnum):

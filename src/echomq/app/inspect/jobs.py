@@ -210,7 +210,8 @@ def info_of_details(
     info = _info(job, (yield from _read_context(job.queue, [job], scope)))
     entries = (yield from recorded(seen)) if entries is None else entries
     failed = tuple(map(_attempt_info, seen.attempts))
-    # If the job has been cancelled or has expired since its last attempt, its error is not that attempt's error.
+    # Name the step that failed only if the job's error comes from its last attempt. It doesn't if the job has since
+    # been cancelled or has expired.
     if failed and failed[-1].step and (job.last_error or "").lstrip().startswith(first_line(failed[-1].error)):
         info = replace(info, cause=f"failed in step {failed[-1].step}: {info.cause}")
     steps = tuple(StepInfo(entry.name, entry.kind, instant(entry.at_ms)) for entry in entries)

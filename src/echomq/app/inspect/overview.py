@@ -28,7 +28,10 @@ MANY_LANES: Final = 1_000
 """A queue with more lanes than this may be summarized from a sample."""
 
 _OLDEST_LANES: Final = 10
-"""For each hold reason, how many lanes have their due times read. The lanes with the oldest job ids are chosen."""
+"""How many lanes to read in detail, to find the earliest due time in a group of lanes with the same `HoldReason`.
+
+The lanes with the oldest job ids are chosen.
+"""
 
 
 def job_name(job: JobView) -> str | None:
@@ -65,7 +68,8 @@ def room(seen: QueueView) -> dict[HoldReason, int]:
     if limits.ceiling:
         found[HoldReason.CEILING] = max(limits.ceiling - seen.active, 0)
     if limits.rate:
-        # A window that never ends was written by another client; the next claim discards it.
+        # Ignore the starts counted so far if the rate limiter's key has no expiry. Only another client can have left it
+        # like that, and the next claim discards it.
         found[HoldReason.RATE] = max(limits.rate - (seen.rate_spent if seen.rate_whole_in_ms else 0), 0)
     return found
 
@@ -164,7 +168,7 @@ class QueueOverview:
 
     @property
     def _open(self) -> Backlog:
-        """The jobs that no lane holds back, with the queue's own hold reason, if any."""
+        """The pending jobs that are not held back by a lane. Its `why` is set if the whole queue is held back."""
         seen, head = self.seen, self.seen.oldest_pending
         flat = Backlog(None, seen.pending, head, seen.oldest_due_ms or minted_ms(head or ""))
         parts = [backlog for backlog in (flat, *self.in_lanes) if backlog.jobs and not backlog.why]
@@ -233,14 +237,14 @@ class QueueOverview:
 
 
 def _all_lanes(queue: str) -> Plan[list[LaneSample]]:
-    """Read all lanes with pending jobs, as one complete sample for each hold reason."""
+    """Read all lanes that have pending jobs, and group them by `HoldReason`. Each `LaneSample` holds a whole group."""
     found = yield from lane_view.depths(queue, (yield from lane_view.lane_ids(queue, waiting=True)))
     kinds = (tuple(lane for lane in found if lane_hold(lane) is why) for why in (None, *HoldReason))
     return [LaneSample(lanes, len(lanes)) for lanes in kinds if lanes]
 
 
 def _backlog(queue: str, sample: LaneSample) -> Plan[Backlog]:
-    """Add up lanes that are held for the same reason, or not at all."""
+    """Sum up a group of lanes into one `Backlog`. The lanes all have the same `HoldReason`, or none."""
     heads = nsmallest(_OLDEST_LANES, ((lane.oldest, lane.id) for lane in sample.lanes if lane.oldest))
     read = yield from lane_view.lanes(queue, [lane_id for _, lane_id in heads])
     oldest = heads[0][0] if heads else None
@@ -257,7 +261,10 @@ def _backlog(queue: str, sample: LaneSample) -> Plan[Backlog]:
 
 
 def _total(counts: list[int], lanes: int) -> int:
-    """Extrapolate sampled counts to all lanes. The largest is not extrapolated, as one tenant may dwarf the rest."""
+    """Estimate the total over all `lanes` from the counts of a sample of them.
+
+    The largest count is left out of the average for the other lanes, because one tenant may dwarf the rest.
+    """
     usual = sorted(counts)[:-1] or counts
     return sum(counts) + (lanes - len(counts)) * sum(usual) // len(usual)
 

@@ -12,7 +12,10 @@ from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import InvalidInputError, ServerError
 
 Scope: TypeAlias = tuple[str, Sequence[str]]
-"""The prefix of an app's queues, and the queues known to the app, which the index may lack. See `Client.scope`."""
+"""Where to look for an app's queues: the prefix of their names, and the queues that the app knows.
+
+The server's queue index may lack the known queues. See `Client.scope`.
+"""
 
 EVERY_QUEUE: Final[Scope] = ("", ())
 
@@ -22,7 +25,7 @@ _FEW: Final = 10
 def all_queues(prefix: str = "", own: Sequence[str] = (), *, scan_all: bool = False) -> Plan[tuple[str, ...]]:
     """Return the sorted names of the queues that exist, including those that this user may not read.
 
-    The `own` queues are checked even if they are not in the index, as a test's queues are not.
+    The `own` queues are checked even if the server's queue index lacks them, as it does for a test's queues.
     """
     indexed = yield from queue_index.candidates(scan_all=scan_all)
     listed = dict.fromkeys(own, "") | {queue: key for queue, key in indexed.items() if queue.startswith(prefix)}

@@ -21,7 +21,10 @@ from echomq.protocol.keys import keys
 from echomq.protocol.views import job_view, job_walk, queue_view
 
 _SAMPLE: Final = 250
-"""How many lanes to sample per read for each hold reason, divided among the queues that have very many lanes."""
+"""The sample size for estimating the jobs in a queue with very many lanes, in lanes per `HoldReason`.
+
+If several such queues are read at once, this number is divided among them.
+"""
 _SMALLEST_SAMPLE: Final = 25
 _NEXT_JOBS: Final = 10
 """How many of a queue's next pending and scheduled jobs to check for a name that no worker knows.
@@ -95,7 +98,10 @@ class QueueInfo:
     failing_at_least: bool = False
     """Whether more than `failing` jobs may be retrying, because a queue tracks only 200."""
     trouble: str | None = None
-    """A failure summary in words, if ten or more jobs are retrying, `behind_retries`, or died in the last 5 minutes."""
+    """A summary of the queue's failures in words, if ten or more jobs are affected.
+
+    That counts the jobs that are retrying, wait behind a retry in an ordered lane, or died in the last 5 minutes.
+    """
     behind_retries: int = 0
     """The jobs in ordered lanes that wait for the retry of an earlier job."""
     blocked_schedules: tuple[str, ...] = ()

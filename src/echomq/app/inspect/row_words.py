@@ -42,7 +42,10 @@ def hours_wait_words(hours: str) -> str:
 
 
 def short_why(job: JobView, why: str | None) -> str:
-    """Return `why` without the due time. For a job that is not due yet, the due time is in the first reason."""
+    """Return the reasons in `why` without the job's due time.
+
+    If the job is not due yet, the first reason contains that time, so it is shortened or dropped.
+    """
     is_ahead = job.state in (State.SCHEDULED, State.PENDING) and (job.at_ms or 0) > job.now_ms
     if not is_ahead or (job.behind and not job.waits):
         return why or ""

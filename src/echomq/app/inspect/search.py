@@ -30,7 +30,10 @@ from echomq.protocol.views.job_view import SHORT, WHOLE, WHOLE_ERROR, Cut, JobVi
 from echomq.protocol.views.job_walk import START, Batch, Mark
 
 PLACES: Final = ("active", "pending", "lane", "scheduled", "dead", "awaiting_children", "failing", "completed")
-"""The places to search, in order. `lane` holds the pending jobs that are in lanes. Cursors store an index into this."""
+"""The sets of jobs ("places") that a search goes through in each queue, in order.
+
+`lane` holds the pending jobs that are in lanes. A search cursor stores an index into this tuple.
+"""
 
 _DEFAULT_PLACES: Final = PLACES[: PLACES.index("awaiting_children")]
 _COMPLETED: Final = PLACES.index("completed")
@@ -42,17 +45,20 @@ SCAN: Final = 10_000
 """How many jobs a search examines before it returns to its caller."""
 
 _STEP: Final = 25
-"""How many jobs one call reads: under a millisecond of the server's time, or a few if Lua then frees its garbage."""
+"""How many jobs one call reads.
+
+Such a call takes the server under a millisecond, or a few milliseconds if Lua's garbage collector runs.
+"""
 _QUEUES_AT_ONCE: Final = 100
-"""How many queues are checked concurrently for places that have jobs."""
+"""How many queues are checked concurrently to find which of their job sets (pending, dead and so on) are not empty."""
 _MIN_COST: Final = 10
-"""Each call counts as at least this many jobs, so that a search through empty places also returns periodically."""
+"""Each call counts as examining at least this many jobs, so that a search of empty sets also returns periodically."""
 
 
 def places_of(states: Collection[str]) -> tuple[str, ...]:
-    """Return the places that hold jobs in these states.
+    """Return the sets (see `PLACES`) that hold the jobs in these states.
 
-    With no states, return the default places, which leave out completed jobs and waiting parents.
+    With no states, return the default sets, which leave out completed jobs and waiting parents.
     """
     states = ["failing" if state == "retrying" else state for state in states]
     for state in states:
@@ -90,7 +96,7 @@ class Query:
 
     @property
     def filters(self) -> bool:
-        """Whether the query filters on a job's contents, and not only on its place."""
+        """Whether the query filters on a job's contents, and not only on its state."""
         return bool(self.names or self.times or self.waits_for) or (self.error, self.text, self.lane_id) != (None,) * 3
 
     @property
@@ -112,14 +118,20 @@ class Query:
         return self.text is None or has_text(job, self.text, self.writer)
 
     def matches_only_by_wait(self, job: JobView) -> bool:
-        """Whether a matching job has `text` only in the name of its wait, and `waits_for` did not ask for waits."""
+        """Whether a job matches `text` only through the name of the sleep, signal or gather that it waits for.
+
+        Always False if the query has a `waits_for` filter, since the user is then looking for waits.
+        """
         if self.text is None or self.waits_for or not job.waits:
             return False
         return not has_text(job, self.text, self.writer, with_wait=False)
 
 
 class Search:
-    """A search in progress: queue by queue, and place by place within each. All queues' completed jobs come last.
+    """A search in progress.
+
+    It goes through the queues in order, and in each queue through the sets that hold jobs (active, pending and so on).
+    The completed jobs of all queues come last.
 
     A job that does not move during the search is visited exactly once. When searching several queues, anything
     unreadable is skipped.
@@ -176,7 +188,8 @@ class Search:
                     return list(found.values())
                 self._mark = mark
                 self.looked_at += 1
-                # A job is added to the completed list just before it completes, and removed some time after it expires.
+                # Check the state of jobs from the completed list. A job is added to that list just before it completes,
+                # and is removed only some time after it expires.
                 if (self._place != _COMPLETED or job.state is State.COMPLETED) and self._query.matches(job):
                     found.setdefault((job.queue, job.id), job)
             self._move_to(batch.next)
@@ -185,7 +198,7 @@ class Search:
         return list(found.values())
 
     def _move_to(self, mark: Mark | None) -> None:
-        """Continue at `mark` or, if that is None, at the next lane or place."""
+        """Continue at the position `mark` in the current set of jobs or, if it is None, in the next lane or set."""
         self._mark = mark or START
         if self._place == _COMPLETED:
             self._has_completed_left = mark is not None
@@ -197,7 +210,7 @@ class Search:
                 self._place = len(PLACES)
 
     def _skip_empty(self) -> Plan[bool]:
-        """Move on to a place that may have jobs. Return False if none is left."""
+        """Advance the search to a set that may contain jobs. Return False if none is left."""
         while self._queues:
             if self._queue != self._queues[0]:
                 self._queue, self._place, self._lane_id, self._mark = self._queues[0], 0, "", START
@@ -217,9 +230,9 @@ class Search:
         return self._has_completed_left
 
     def _occupied_in(self, queue: str) -> Plan[list[str]]:
-        """Return the places of a queue that may have jobs.
+        """Return those of a queue's sets (see `PLACES`) that the query covers and that may contain jobs.
 
-        If the server refuses the check, the remaining places are kept, so that reading them reports the error.
+        If the server refuses a check, the unchecked sets are included, so that reading them reports the error.
         """
         places = [place for place in self._query.places if place != "pending" or self._query.lane_id is None]
         if self._query.waits_for:  # only scheduled jobs are in a wait

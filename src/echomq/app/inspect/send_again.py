@@ -47,9 +47,10 @@ def can_send_again(queue: str, job_id: str) -> Plan[bool]:
 
 
 def send_again(queue: str, job_id: str, jobs: Mapping[str, Any]) -> Plan[str]:
-    """Return the new job's id, or raise `StateError`. The app's `jobs` supply the lane limits of the current code.
+    """Send a copy of a completed job, and return the copy's id. Raises `StateError` if that is impossible.
 
-    The stored arguments are passed on unchanged, so this needs no codec and never exposes them.
+    `jobs` are the app's job functions by name, from which the copy takes its current `lane_limit` and `lane_rate`. The
+    stored arguments are passed on unchanged, so this needs no codec and never exposes them.
     """
     seen: JobDetails = yield details(queue, job_id, logs=1, children=1, whole=True)
     if why := why_not(seen):
@@ -60,8 +61,8 @@ def send_again(queue: str, job_id: str, jobs: Mapping[str, Any]) -> Plan[str]:
     payload = msgspec.json.encode({name: value for name, value in stored.items() if name in COPIED})
     options = {name: value for name, value in job.options.items() if name not in _TIMING_OPTIONS}
     if job.lane_id:
-        # Read the rule even if it is not needed. Copies that are sent concurrently to one lane then make the same
-        # number of round trips, and so stay in order.
+        # Read the lane's limits from the server even if the job's definition will supply them. Copies that are sent
+        # concurrently to one lane then make the same number of round trips, and so stay in order.
         current_rule = yield from lane_rule_of(job)
         rule = jobs[call.job].defaults.sends.lane_rule if call.job in jobs else current_rule
         options |= {"lane": job.lane_name or "", "lane_rule": rule or ""}

@@ -14,7 +14,10 @@ from echomq.protocol.keys import keys, slot_of
 from echomq.wire.server_warnings import parse_info
 
 _MARGIN_BYTES: Final = 1 << 20
-"""How far below `maxmemory` still counts as full. A full server stays just below it, as it frees each refused job."""
+"""How far below `maxmemory` a server still counts as full.
+
+A full server's memory use stays just below the limit, because it frees the memory of each job that it refuses.
+"""
 _MARGIN_SHARE: Final = 0.05
 """The margin as a fraction of `maxmemory`, used when that is less than `_MARGIN_BYTES`."""
 
@@ -60,6 +63,7 @@ def says_full(info: Mapping[str, str]) -> bool:
         int(text) if (text := info.get(name, "")).isdecimal() else 0
         for name in ("maxmemory", "used_memory", "mem_not_counted_for_evict")
     )
-    # A server with an eviction policy has just evicted keys, so it exceeds its limit only if none are left to evict.
+    # Apply the margin only if the server never evicts keys. A server that does evict stays near its limit in normal
+    # use, and is full only when it exceeds the limit because no keys are left to evict.
     margin = min(_MARGIN_BYTES, max_bytes * _MARGIN_SHARE) if info.get("maxmemory_policy") == "noeviction" else 0
     return max_bytes > 0 and used - uncounted > max_bytes - margin

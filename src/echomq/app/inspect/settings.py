@@ -30,7 +30,7 @@ def change_settings(queue: str, changes: Mapping[str, int | None]) -> Plan[None]
 
 
 def dead_to_delete(queue: str, seen: QueueView, new: QueueSettings, scan: int = sys.maxsize) -> Plan[int]:
-    """Count the dead jobs beyond new limits, as `trim_dead.lua` will find them; 0 if the limits are unchanged.
+    """Count the dead jobs that `trim_dead.lua` would delete under the `new` settings; 0 if the limits are unchanged.
 
     It reads the age of about `scan` jobs, and assumes that the remaining jobs are too old.
     """

@@ -26,10 +26,10 @@ from echomq.protocol.views.memo_view import Recorded, run_times
 from echomq.protocol.views.queue_view import number
 
 RECORDED: Final = ("step", "cursor", "sleep", "signal", "gather")
-"""The span kinds that come from the job's memo, and whose names the job chose."""
+"""The kinds of timeline span that come from the job's memo. Such a span has the name that the job's code gave it."""
 
 _SAME_START_MS: Final = 5_000
-"""Two start times this close belong to one run.
+"""Two reported start times that are at most this far apart are taken to be the start of the same run.
 
 A run's start is reported twice, with its first step and with its end, and either report may arrive late.
 """
@@ -115,7 +115,10 @@ def _runs(seen: JobDetails, entries: Sequence[Recorded]) -> list[_Run]:
             runs[-1].end, runs[-1].then = at_ms, "memo"
 
     def ended(start: int | None, end: int, worker: str | None) -> _Run:
-        """Return the run that ended at `end`. A run that used the memo is already in `runs`; any other is added."""
+        """Record that a run ended at `end`, and return that run.
+
+        A run that used the job's memo is already in `runs` and is updated. Any other run is appended.
+        """
         known = [candidate for candidate in runs if candidate.first_ms <= end]
         run = max(reversed(known), key=lambda candidate: candidate.first_ms, default=None)
         if run is None or run.end or (start or 0) > run.first_ms + _SAME_START_MS:
@@ -138,7 +141,10 @@ def _runs(seen: JobDetails, entries: Sequence[Recorded]) -> list[_Run]:
 
 
 def _names_of_attempts(seen: JobDetails) -> Iterator[tuple[str, int]]:
-    """Number the failed attempts as `max_attempts` does. Stalls don't count, nor do those from before a `retry()`."""
+    """Yield a label such as "attempt 2" for each failed attempt, and how many attempts just before it were not kept.
+
+    Attempts are numbered as `max_attempts` counts them: stalls don't count, nor do attempts from before a `retry()`.
+    """
     counts = [not is_stall(failure.error, failure.error_class) for failure in seen.attempts]
     missing = seen.job.failures - sum(counts)
     for at, is_counted in enumerate(counts):
@@ -172,7 +178,8 @@ class _Waits:
         is_due = bool(after) or not (job.state is State.AWAITING_CHILDREN or (job.at_ms or self._due_ms or 0) > end)
         due = self._due(start, end, is_first=kind == "scheduled" and not before) if is_due else None
         if kind == "scheduled" and before and is_due and due is None:
-            kind = "queued"  # a snooze would have set a time, so the run was handed back
+            # A snoozed job would have a due time, so the worker must have handed this job back to the queue.
+            kind = "queued"
         elif kind == "memo" and self._has_run(start, due or end):
             kind = "scheduled"  # the job has since been run by a worker older than 0.4, which records no run times
         spans = self._wait(kind, before, after, start, due or end, has_due=due is not None)
@@ -207,7 +214,7 @@ class _Waits:
     def _wait(
         self, kind: str, before: _Run | None, after: _Run | None, start: int, end: int, *, has_due: bool
     ) -> list[SpanInfo]:
-        """Return the span in which the job was not due, if there is one to show."""
+        """Return the span for the part of a gap between runs in which the job was not yet due, if there is one."""
         if not after and (field := self._seen.row.get("waits")):
             wait_kind, _, name = field.text.partition(":")
             entry = next(
@@ -228,8 +235,8 @@ class _Waits:
     def _waited_for(self, run: _Run, start: int, due: int) -> Recorded | None:
         """Return the memo entry that the job waited for after `run`, if it can be found.
 
-        A signal makes the job due when it arrives. A sleep or a timeout is recorded by the next run, whereas a gather
-        is recorded before the wait.
+        The entry is identified by its timestamp. A signal is recorded when it arrives, which is also when the job
+        becomes due. A sleep or a timeout is recorded by the next run, whereas a gather is recorded before the wait.
         """
         next_wait = next((at_ms for letter, at_ms in self._run_times if letter == "W" and at_ms > start), inf)
         for entry in filter(self.unused.__contains__, self._recorded(run.first_ms, next_wait)):

@@ -19,7 +19,10 @@ from echomq.protocol.views.queue_view import QueueView
 MANY: Final = 10
 _RECENT_MINUTES: Final = 5
 _BRIEF: Final = Cut(values=20, error=4_000)
-"""Reads enough of a job to get its time of death, and to find the cause at the end of a long chain of child errors."""
+"""How much of a dead job to read when counting recent deaths.
+
+It is enough to get the time of death, and to find the original cause at the end of a long chain of child errors.
+"""
 
 
 def count_text(count: int, *, at_least: bool) -> str:

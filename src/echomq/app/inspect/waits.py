@@ -59,7 +59,8 @@ def waits(queues: Sequence[str], scan: int = SCAN) -> Plan[tuple[list[WaitInfo],
     unfinished: list[str] = []
     answers = yield from together(or_refusal(one(job_walk.may_have_jobs(queue, "scheduled"))) for queue in queues)
     for queue in (queue for queue, answer in zip(queues, answers, strict=True) if answer):
-        # Scan the jobs that are due last first. Otherwise the retries after an outage would use up the scan limit.
+        # Start with the jobs that have the latest due times. Otherwise the many retries after an outage, which are due
+        # soon, would use up the scan limit.
         search = Search([queue], Query(("scheduled",), reverse=True))
         jobs = yield from or_refusal(search.take(scan=scan))
         if isinstance(jobs, ServerError):

@@ -58,7 +58,10 @@ def why_job(
 
 
 def _own_reason(job: JobView, seen: QueueView) -> str | None:
-    """Return the job's own reason for waiting, if any. `short_why` relies on the due time being in this reason."""
+    """Return the job's own reason for waiting, such as its due time, as opposed to its lane's or its queue's.
+
+    `short_why` relies on the due time being in this reason.
+    """
     if job.waits:
         return _wait(job, job.waits)
     if job.at_ms is None or job.at_ms <= seen.now_ms:
@@ -140,7 +143,10 @@ def load_problem(names: Iterable[str | None], workers: Sequence[WorkerInfo]) -> 
 
 
 def _is_alias_of_known(name: str, known: Iterable[str]) -> bool:
-    """Whether `name` may be a known job whose module was imported under another path. Workers don't list such names."""
+    """Whether `name` may refer to a known job whose module was imported under another path.
+
+    An example is `app.tasks.send` for `tasks.send`. Workers don't report such alternative names in their heartbeats.
+    """
     pairs = ((name, other) if len(name) < len(other) else (other, name) for other in known)
     return any("." in short and long.endswith(f".{short}") for short, long in pairs)
 

@@ -104,7 +104,8 @@ def _merged(records: list[tuple[str, LiveWorker]], now_ms: int) -> WorkerInfo:
         pid=_field(info, "pid", int),
         queues=tuple(sorted({queue for queue, _ in records} | set(_texts(info, "queues")))),
         in_hand=active,
-        # Take the maximum, because a worker's queues share its slots, and some may use only a part of them.
+        # Each queue's heartbeat reports a concurrency. Take the maximum and not the sum, because the queues share the
+        # worker's slots, and some may use only a part of them.
         concurrency=max(slots, default=None),
         lease=span(lease_ms),
         ids=tuple(job_id for fields in infos for job_id in _texts(fields, "ids")),

@@ -22,7 +22,10 @@ from echomq.app.payload.json_values import StandIn, dec_hook, is_model
 from echomq.app.payload.value_errors import NotJsonError
 
 _UNSUPPORTED_ARRAY: Final = type("an array of anything but real numbers", (), {})
-"""A stand-in for unsupported arrays. Like any undecodable class, it is rejected, with its name in the error."""
+"""A dummy class that replaces the annotation of an unsupported array.
+
+It is rejected like any class that cannot be decoded. The error quotes the class's name, so the name is a description.
+"""
 
 
 class Adapted:
@@ -77,7 +80,8 @@ class Adapted:
             return kind
         stand_in = self._stand_ins[kind] = _stand_in_for(kind)
         if not has_unsupported_enum:
-            # Decode through the stand-in, because a value may have another class: an `EmailStr` value is a plain str.
+            # Pydantic's own types need a stand-in because msgspec checks the class of a decoded value, which may differ
+            # from the annotation: an `EmailStr` value is a plain str.
             stand_in.read = partial(dec_hook, kind)
         elif issubclass(kind, Enum):
             self.enums.add(kind)
@@ -141,7 +145,10 @@ def may_hold_models(annotation: Any) -> bool:
 
 
 def _custom_classes(info: Any, seen: set[int], *, optional: bool) -> Iterator[Any]:
-    """Yield the classes that msgspec needs a hook for. With `optional`, include unions and fields with defaults."""
+    """Yield the classes in a type that msgspec can decode only with a hook.
+
+    Union members and fields that have defaults are searched only if `optional` is true.
+    """
     if id(info) in seen:
         return
     seen.add(id(info))

@@ -29,7 +29,7 @@ def annotation_of(function: Callable[..., object], name: str, *, default: object
 
 
 def item_type(annotation: Any) -> Any:
-    """Return `T` for `list[T]` or a wider type such as `Sequence[T]`, or None if a list is not of that type."""
+    """Return `T` for `list[T]` or a wider type such as `Sequence[T]`. Return None if the type accepts no list."""
     annotation = getattr(annotation, "__value__", annotation)  # unwrap an alias like `type Rows = list[Row]`
     if get_origin(annotation) is Annotated:
         return item_type(get_args(annotation)[0])

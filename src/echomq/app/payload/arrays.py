@@ -35,7 +35,8 @@ def read_array(annotation: Any, value: object) -> object:
     refusal = NotJsonError(f"it is not a rectangular array of {'numbers' if dtype is None else dtype}")
     try:
         with numpy.errstate(over="raise"):
-            inferred = numpy.array(value)  # with a dtype, numpy would also take text and None
+            # Infer the dtype to check that these are numbers: given a dtype, numpy would also convert text and None.
+            inferred = numpy.array(value)
             array = inferred if dtype is None else numpy.array(value, dtype)
     except (ValueError, TypeError, ArithmeticError):
         raise refusal from None
@@ -56,7 +57,7 @@ def read_row(annotation: Any, value: object) -> object:
 
 
 def rounded_like(array: Any, value: object) -> Any:
-    """Return `value` with the precision of an array of floats, to compare the two."""
+    """If `array` holds floats, round `value` to the same precision so that the two can be compared."""
     try:
         return sys.modules["numpy"].array(value, array.dtype) if array.dtype.kind == "f" else value
     except (ValueError, TypeError):

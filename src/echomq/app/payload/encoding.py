@@ -40,7 +40,7 @@ class Envelope(msgspec.Struct, frozen=True):
     result_ttl_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_MS)] | None = None
     slot_ms: int | None = None
     since_ms: int | None = None
-    """For a schedule's run, the scheduled time that precedes the run's own (`slot_ms`)."""
+    """For a schedule's run, the schedule's previous scheduled time. The run's own scheduled time is `slot_ms`."""
     codec: str | None = None
     body: str | None = None
     """`args` and `kwargs` as encoded by the codec, in base64."""
@@ -55,7 +55,7 @@ class Envelope(msgspec.Struct, frozen=True):
     """The name of the `on_dead` callback given for this send, like `on_success` and `on_failure`."""
     on_dead: Any = None
     at_ms: Any = None
-    """The time for which the job was sent, if any. False means that the envelope does not know the job's due time."""
+    """The due time that the sender gave with `at`, if any. False means that the job's due time is unknown."""
     delay_ms: Any = None
     takes: Any = None
     """The arguments that are the results of children (`echomq.app.payload.placeholders`)."""
@@ -112,7 +112,10 @@ def write_envelope(
     max_bytes: int,
     unset: Unset | None = None,
 ) -> bytes:
-    """Encode a call by job name, without checking it against a signature. `unset` doesn't count towards `max_bytes`."""
+    """Encode a call by job name, without checking it against a signature.
+
+    The list of unset model fields (`unset`) doesn't count towards the size limit `max_bytes`.
+    """
     call = b'"args":%b,"kwargs":%b' % (encode_value(args), encode_value(kwargs) if kwargs else b"{}")
     if unset:
         call += b',"unset":%b' % encode_value(unset)
@@ -122,7 +125,8 @@ def write_envelope(
     payload = b"%b,%b%b" % (envelope_head(job), call, b",%b" % encode_value(more)[1:] if more else b"}")
     if len(payload) > max_bytes:
         if unset:
-            # Encode again without `unset`, which raises if the payload is still too large.
+            # `unset` doesn't count towards the limit, so check the size by encoding again without it. That call raises
+            # if the payload is still too large.
             write_envelope(job, args, kwargs, more, codec=codec, max_bytes=max_bytes)
             return payload
         raise PayloadTooLargeError(
@@ -193,8 +197,10 @@ _ENVELOPE_START: Final = re.compile(rb'\s*\{\s*"v"\s*:\s*\d+\s*,\s*"job"\s*:\s*(
 def first_due_ms(job_id: str, sent: Envelope) -> int | None:
     """Return when a job was first due: its scheduled time, its `at`, or its id's mint time plus its delay.
 
-    Return None if the payload may have replaced that of a job due at another time. A backfilled job has both a
-    scheduled time and a delay, and the delay takes precedence.
+    A backfilled job has both a scheduled time and a delay, and the delay takes precedence.
+
+    Return None if the job was sent with a dedup key that has `replace`. Its payload may then have replaced that of an
+    existing job, which was due at another time.
     """
     if sent.at_ms is False:
         return None

@@ -1,4 +1,7 @@
-"""Preserves the digits of decimals in hand-written JSON, where they are numbers. EchoMQ sends them as strings."""
+"""Keeps `Decimal` values exact when they come from hand-written JSON.
+
+EchoMQ sends decimals as strings, but a person writes them as JSON numbers, which lose digits if parsed as floats.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,11 @@ def with_all_digits(parameter: Parameter, text: str, value: object) -> object:
 
 
 def _decimals_as_text(value: object, plain: Any, digits: Any) -> object:
-    """Return `plain` with the text from `digits` wherever `value` has a decimal. All three have the same shape."""
+    """Return the parsed JSON `plain`, with each number that represents a `Decimal` replaced by its original text.
+
+    `value` is the typed value, which shows where the decimals are. `digits` is the same JSON, parsed with its floats
+    kept as text.
+    """
     if isinstance(value := without_root(value), Decimal):
         return digits
     for key, part in parts_of(value):

@@ -284,7 +284,8 @@ def _first_difference(style: ErrorStyle, pairs: Iterator[tuple[str, object, obje
 def _pairs(
     value: object, arrived: object, style: ErrorStyle, path: str, names: Iterable[str]
 ) -> Iterator[tuple[str, object, object]]:
-    # The names of a model's extra fields are user data, so messages treat them like values.
+    # The names of a model's extra fields come from the user's data. So format them like values, which an error message
+    # may have to hide.
     more: Iterable[str] = getattr(value, "model_extra", None) or ()
     for name in names:
         step = f"[{style.value(name)}]" if name in more else f".{name}"

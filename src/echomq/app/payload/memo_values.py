@@ -20,7 +20,10 @@ from echomq.protocol.validation import new_name
 T = TypeVar("T")
 
 _defined: Final[WeakValueDictionary[int, Signal[Any]]] = WeakValueDictionary()
-"""This process's signals, weakly held. Keyed by `id()`, because equal signals may have different lifetimes."""
+"""Weak references to the `Signal` objects that are defined in this process.
+
+They are keyed by `id()`, so that two equal signals have separate entries and one can outlive the other.
+"""
 
 
 @dataclass(frozen=True)

@@ -108,7 +108,9 @@ def read_child_results(queue: str, job_id: str) -> Plan[tuple[Results, Results]]
     """Read the results of a job's children, and the errors of those that were allowed to fail."""
     done = yield from flows.record_in_steps(queue, job_id, "processed")
     ignored = yield from flows.record_in_steps(queue, job_id, "unsuccessful")
-    if not done:  # another run may have completed this job so long ago that the children's results expired
+    # Once the children's results have expired, only their ids are left, under another key. This happens if another run
+    # completed this job long ago.
+    if not done:
         done = yield from flows.record_in_steps(queue, job_id, "expired")
     return done, ignored
 

@@ -34,7 +34,8 @@ def converter_for(annotation: Any) -> tuple[Parameter, str | None]:
     if isinstance(annotation, Unresolved):
         return _cached_parameter(Any), f"{annotation.error}; import its types outside `if TYPE_CHECKING`"
     why = None
-    for make in (_cached_parameter, Parameter):  # not every annotation can be hashed
+    # Try the cached converter first, then build a new one, since an unhashable annotation can't be cached.
+    for make in (_cached_parameter, Parameter):
         try:
             return make(annotation), None
         except Exception as error:  # noqa: BLE001  (evaluating the annotations of its fields may raise anything)

@@ -39,7 +39,10 @@ _EXACT: Final = (str, int, bool)
 """A value of exactly one of these types needs no conversion if it is annotated as such."""
 
 _MAX_CACHED_SHAPES: Final = 16
-"""How many call shapes (the number of positional arguments, plus the keywords) each job caches the binding for."""
+"""The size of each job's cache of how arguments bind to its parameters.
+
+There is one entry per call shape, that is, per combination of a positional argument count and keywords.
+"""
 
 _decode: Final = msgspec.json.Decoder().decode
 
@@ -201,7 +204,11 @@ class Arguments:
         return tuple(values[: -len(keywords)]), dict(zip(keywords, values[-len(keywords) :], strict=True))
 
     def _plan_call(self, count: int, *keywords: str) -> tuple[list[_Step], tuple[str, ...]]:
-        """Return a conversion step for each argument, in call order, and the trailing arguments' keywords."""
+        """Work out how to convert a call that has `count` positional arguments and these keywords.
+
+        Return a conversion step for each argument, in the order of the function's parameters, and the names under which
+        the last arguments must be passed as keywords.
+        """
         bound = self.bind_received([*range(count)], {name: count + place for place, name in enumerate(keywords)})
         steps: list[_Step] = []
         for name, given in bound.arguments.items():
@@ -327,13 +334,13 @@ class Arguments:
 
 
 def _sent_positions(steps: list[_Step], count: int, keywords: Iterable[str]) -> list[int | str]:
-    """Return the position or keyword by which each step's argument was sent."""
+    """For each conversion step, return the position or keyword by which the sender passed its argument."""
     places: list[int | str] = [*range(count), *keywords]
     return [places[place] for place, *_ in steps]
 
 
 def _redact_keywords(text: str, kwargs: Iterable[str]) -> str:
-    """Redact keywords that are not identifiers from an error message, since they must be data."""
+    """Remove from an error message the keywords that are not identifiers, since those must be the user's data."""
     for keyword in kwargs:
         if not keyword.isidentifier():
             text = text.replace(repr(keyword), "'...'")
@@ -360,7 +367,7 @@ def _no_list_error(job: str) -> JobDefinitionError:
 
 
 def _parameter(job: str, function: Callable[..., object], declared: inspect.Parameter, *, of_item: bool) -> Parameter:
-    """Return a parameter's converter. Raises `JobDefinitionError` if no call could be sent."""
+    """Return a parameter's converter. Raises `JobDefinitionError` if its annotation rules out every call."""
     refusal = f"argument {declared.name!r} of job {job!r} has an annotation that JSON cannot serve"
     try:
         hint = annotation_of(function, declared.name, default=_EMPTY)

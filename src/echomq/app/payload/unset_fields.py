@@ -15,7 +15,7 @@ from typing import Any, Final, TypeAlias
 from echomq.app.payload.json_values import field_names, is_model
 
 Path: TypeAlias = tuple[int | str, ...]
-"""An argument's position or keyword, and then the indexes and keys that lead into its JSON."""
+"""The location of a value in a call: the argument's position or keyword, then the indexes and keys within its JSON."""
 
 Unset: TypeAlias = list[tuple[Path, list[str]]]
 """The path of each model that has unset fields, and their keys."""
@@ -33,7 +33,10 @@ def find_unset(args: Iterable[object], kwargs: Mapping[str, object]) -> Unset:
 
 
 def restore_unset(arguments: Iterable[tuple[int | str, object]], unset: Unset) -> None:
-    """Mark fields as unset in decoded arguments, given as (position or keyword when sent, value) pairs."""
+    """Mark the model fields listed in `unset` as not set again, after the arguments were decoded.
+
+    Each of `arguments` is a pair of the position or keyword by which it was sent, and its value.
+    """
     by_path = dict(unset)
     for path, model in _models(arguments, ()):
         if keys := by_path.get(path):
@@ -44,7 +47,8 @@ def parts_of(value: Any) -> Iterable[tuple[int | str, Any]]:
     """Return the items of a container or record, each with its JSON index or key. A root model's only key is `root`."""
     kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
     if is_model(kind):
-        fields: dict[str, object] = getattr(value, "__dict__", {})  # a deprecated field's attribute would warn
+        # Read `__dict__`, because accessing a deprecated field as an attribute would emit a warning.
+        fields: dict[str, object] = getattr(value, "__dict__", {})
         extra: dict[str, object] = getattr(value, "model_extra", None) or {}
         return [*((key, fields.get(name)) for name, key in _keys(value).items()), *extra.items()]
     if issubclass(kind, list | tuple | deque):

@@ -90,7 +90,8 @@ WITHOUT_VALUES: Final = ErrorStyle(lambda value: f"<{cut(type(value).__name__)}>
 def _msgspec_reason(error: msgspec.DecodeError) -> str:
     text, cause = str(error), error.__cause__
     if isinstance(cause, Exception):
-        # A hook called by msgspec raised: the text is that error's message, then the path.
+        # The error came from a hook that msgspec called. msgspec's text is then the hook's message, which may quote the
+        # value, followed by the path. Keep only the path.
         path = _PATH.search(text.removeprefix(str(cause)))
         return reason_without_value(cause) + (path.group() if path else "")
     path = _PATH.search(text)

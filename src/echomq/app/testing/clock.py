@@ -24,9 +24,9 @@ class TestedQueues(Protocol):
 class Clock:
     """Fast-forwards time on a test's server. It is `mq.clock`.
 
-    A server's clock cannot be set, so this moves the due times of scheduled jobs and schedules earlier instead, and the
-    rates and pauses of lanes too. A schedule's scheduled times keep their values: they are times on a clock that is
-    `ahead` of the server's.
+    A server's clock cannot be set, so this moves the due times of scheduled jobs and schedules earlier instead. It does
+    the same with the times at which lanes' rate limits and pauses end. The scheduled times of a schedule's runs keep
+    their values: they refer to the test's clock, which is `ahead` of the server's.
     """
 
     def __init__(self, trial: TestedQueues) -> None:

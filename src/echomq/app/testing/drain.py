@@ -206,7 +206,7 @@ class _DrainWorker(Worker):
     def _batch_capacities(self) -> dict[str, int]:
         """With a concurrency of 1, run batch items one at a time too.
 
-        Jobs may then be sharing the test's own database connection.
+        At that concurrency, jobs may be sharing the test's own database connection, so they must not overlap.
         """
         return {} if self._concurrency == 1 else super()._batch_capacities()
 
@@ -244,7 +244,10 @@ async def run_all(
 
 
 async def _mark_fatal_stalls(mq: App, runs: list[Ran]) -> tuple[Ran, ...]:
-    """Mark the stalled runs after which the job is dead. The server's sweep decides that, so ask the server."""
+    """Set `buried` on each run whose stall left its job dead.
+
+    The server decides that when it recovers expired leases, so the job's state is read from the server.
+    """
     places = {(run.queue, run.id): place for place, run in enumerate(runs)}
     marked = list(runs)
     for (queue, job_id), place in places.items():

@@ -24,7 +24,8 @@ class DrainLoop:
         if not self._in_use.acquire(blocking=False):
             return asyncio.run(work)
         try:
-            # With a factory, the loop does not become the thread's default, which the test may have set.
+            # Pass a loop factory so that the runner does not replace the thread's default event loop, which the test
+            # may have set.
             self._runner = self._runner or asyncio.Runner(loop_factory=asyncio.new_event_loop)
             return self._runner.run(work, context=copy_context())
         finally:

@@ -129,7 +129,10 @@ class EagerJob:
 
 
 _nested_loop: Final = ContextVar["tuple[Eager, LoopThread]"]("echomq stand-in")
-"""The loop for jobs that a coroutine enqueues with a blocking call, and for the jobs that those enqueue."""
+"""The event loop for jobs that an async job enqueues with a blocking call, which blocks that job's own loop.
+
+Any jobs that those jobs enqueue use this loop too.
+"""
 
 
 class Eager(Trial):
@@ -319,7 +322,10 @@ class Eager(Trial):
     # Methods that run jobs
 
     def _flow(self, tops: Sequence[Planned], nodes: Sequence[Node]) -> Iterator[EagerJob]:
-        """Add a flow. Then yield each job when it can run, and the `on_dead` callbacks of those that never can."""
+        """Add a flow, and yield each of its jobs when it is ready to run.
+
+        A job that dies because a child failed is not yielded. Its `on_dead` callback, if any, is yielded instead.
+        """
         in_order: list[tuple[EagerJob, Planned]] = []
         shared: dict[int, Sequence[EagerJob]] = {}
 
@@ -546,7 +552,10 @@ def _no_server(what: str) -> EagerError:
 
 
 async def _await_for_blocked_sender(work: Awaitable[object]) -> object:
-    """Await an async job while its sender's thread is blocked. The job cannot use that thread's Django state."""
+    """Await an async job that was enqueued with a blocking call.
+
+    The job runs outside the sender's thread, so under Django it needs its own script prefix and database connections.
+    """
     if not django_connections.is_set_up():
         return await work
     django_scope.set_script_prefix()

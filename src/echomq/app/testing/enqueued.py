@@ -114,7 +114,7 @@ def _enqueued(mq: App, seen: JobView, lane_names: Mapping[str, str]) -> Enqueued
 def _due_ms(seen: JobView) -> int | None:
     """Return the job's due time, if any.
 
-    For a waiting parent with a delay, assume that its children ended when it was sent.
+    A waiting parent's delay starts only when its children end, so its due time is estimated from when it was sent.
     """
     if seen.state is not State.AWAITING_CHILDREN:
         return seen.at_ms if seen.state is State.SCHEDULED else None
