@@ -55,7 +55,10 @@ OTHER_SIGNALS: Final[tuple[signal.Signals, ...]] = (signal.SIGCHLD, signal.SIGPI
 """The signals, other than the stop signals, whose handlers matter to a process that runs jobs."""
 TIMERS: Final[tuple[int, ...]] = (signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF)
 SIGNAL_POLL_S: Final[float] = 1.0
-"""How often a waiting main thread wakes to handle a signal that hit another thread or arrived just before the wait."""
+"""How often, in seconds, the main thread interrupts a wait in order to run signal handlers.
+
+A signal does not end the wait if it was delivered to another thread, or arrived just before the wait began.
+"""
 
 
 def add_signal_handler(loop: AbstractEventLoop, number: signal.Signals, call: Callable[[signal.Signals], None]) -> None:
@@ -125,8 +128,9 @@ def _prctl() -> Any:
 class ProcessTree:
     """A child process from `start_python` and all its descendants.
 
-    The child must have asked to be sent `KILL` when its parent exits. It then dies with this process even while it is
-    not running Python code. Raises `OSError` if that cannot be arranged.
+    The child must have asked to be sent `KILL` when its parent exits (see `signal_at_parents_end`). It then dies with
+    this process even while it is not running Python code. The constructor raises `OSError` if it cannot arrange for the
+    child to die with this process.
     """
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
@@ -190,7 +194,8 @@ def process_exists(pid: int) -> bool:
 def rss_bytes() -> int:
     """Return this process's resident memory, or its peak if the system does not report the current size."""
     try:
-        statm = os.open("/proc/self/statm", os.O_RDONLY)  # a file object would double the system calls
+        # Use `os.open`, because `open` would make twice as many system calls.
+        statm = os.open("/proc/self/statm", os.O_RDONLY)
         try:
             return int(os.read(statm, 256).split()[1]) * os.sysconf("SC_PAGE_SIZE")
         finally:

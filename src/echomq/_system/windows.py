@@ -105,7 +105,10 @@ def _borrowed(fd: int) -> Generator[socket.socket, None, None]:
 
 
 def start_python(arguments: Sequence[str], folder: Path | None, sockets: Sequence[int]) -> subprocess.Popen[bytes]:
-    """Start a child Python process. Each socket is shared with the child's pid, and its data is sent on stdin."""
+    """Start a child Python process, and pass `sockets` to it.
+
+    Each socket is duplicated for the child with `socket.share`, and the resulting data is written to the child's stdin.
+    """
     # A virtual environment's python.exe is only a launcher, and the real interpreter gets another pid. So start the
     # real interpreter directly, as `multiprocessing` does.
     real: str = getattr(sys, "_base_executable", sys.executable)

@@ -9,7 +9,8 @@ class EchoMQError(Exception):
     """Anything that EchoMQ raises on purpose derives from this class."""
 
     def __init__(self, *args: object) -> None:
-        # Messages quote the rejected value, and a URL with a password could be passed as any argument by mistake.
+        # Redact passwords from the message. Error messages quote rejected values, and a user may pass a URL with a
+        # password as any argument by mistake.
         super().__init__(*(without_passwords(arg) if isinstance(arg, str) else arg for arg in args))
 
 

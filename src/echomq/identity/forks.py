@@ -16,16 +16,22 @@ from weakref import WeakKeyDictionary
 T = TypeVar("T")
 
 _pid = getpid()
-"""The pid of the process that owns the registered objects."""
+"""The pid of the process that the objects registered with `on_fork` belong to. Any other pid means a fork."""
 _locks: Final[dict[int, threading.RLock]] = {}
-"""One lock per pid, because an inherited lock may be held by a thread that does not exist in the child."""
+"""The lock that is held while the fork listeners are called, by pid.
+
+Each process needs a new lock, because an inherited one may be held by a thread that does not exist in the child.
+"""
 _notifying_pid = 0
 """The pid of the process that is calling the listeners."""
 _listeners: Final[WeakKeyDictionary[object, Callable[..., None]]] = WeakKeyDictionary()
 
 
 def on_fork(owner: T, leave_to_parent: Callable[[T], None]) -> None:
-    """Call `leave_to_parent(owner)` in every forked child before it uses anything, for as long as `owner` lives."""
+    """Register `leave_to_parent(owner)` to be called in every forked child, before the child uses `owner`.
+
+    The registration lasts until `owner` is garbage collected.
+    """
     notice_fork()
     _listeners[owner] = leave_to_parent
 
@@ -53,7 +59,9 @@ def _notify_listeners() -> None:
 
 def _after_fork_in_child() -> None:
     global _pid
-    _pid = 0  # in a new pid namespace, a child can have the same pid as its parent
+    # Reset the pid so that the listeners are always called. In a new pid namespace, a child can have the same pid as
+    # its parent.
+    _pid = 0
     _locks.clear()
     _notify_listeners()
 

@@ -50,7 +50,9 @@ def parse_instant(option: str, text: str, now: datetime, *, day_at: time = time.
         zone = clock.tzinfo or now.tzinfo
         days = _days(found["day"], now.astimezone(zone).date(), -1 if past else 1)
         choices = [datetime.combine(day, clock, zone) for day in days]
-        if past:  # a day without a time counts as past once it starts, even before `day_at`
+        # When looking back, a day that was given without a time counts as past as soon as it starts, even if the time
+        # `day_at` has not come yet.
+        if past:
             fitting = (choice for choice in choices if found["hour"] is None or min(_utc_candidates(choice)) <= now)
         else:
             fitting = (choice for choice in choices if max(_utc_candidates(choice)) > now)

@@ -25,7 +25,7 @@ from echomq.identity.snowflake import (
 )
 
 _TICK_LIMIT: Final = 1 << 53
-"""The exclusive upper bound of a tick, which has 41 bits of milliseconds and 12 bits of sequence number."""
+"""The exclusive upper bound of a tick: an id's 41-bit timestamp and 12-bit sequence number, as one integer."""
 
 
 def wall_clock_ms() -> int:
@@ -51,12 +51,13 @@ class Minter:
         self._clock_ms = clock_ms
         # Reentrant: a signal handler or a finalizer may mint while this thread is minting.
         self._lock = threading.RLock()
-        # Ids are reserved in runs: lazy sequences of consecutive encoded numbers within one millisecond. The current
-        # run is used until the clock passes its millisecond, which takes longer if the clock stalls or goes backwards.
+        # Ids are reserved in blocks, called runs. A run is a lazy sequence of consecutive encoded ids that share one
+        # millisecond. Ids are taken from the current run until the clock passes that millisecond, so a run stays in use
+        # for longer if the clock stalls or goes backwards.
         self._run: Iterator[str] = iter(())
         self._run_ms = EPOCH_MS - 1
-        # The first tick not yet reserved by a run. A tick combines milliseconds since the epoch with the sequence, so a
-        # sequence overflow carries into the next millisecond.
+        # The timestamp and sequence number of the first id that is not reserved yet, as one integer (a tick). The
+        # sequence number is in the low bits, so when it overflows, the timestamp moves on to the next millisecond.
         self._next_tick = 0
         on_fork(self, Minter.after_fork_in_child)
 
@@ -105,7 +106,10 @@ class Minter:
         return [namespace + text for text in out]
 
     def _begin_run(self, now_ms: int) -> str:
-        """Reserve the next run of consecutive ids, at `now_ms` or right after the last run. Return its first value."""
+        """Reserve the next block (run) of consecutive ids, and return its first id without the namespace.
+
+        The block starts at the time `now_ms`, or right after the previous block if that is later.
+        """
         floor = (now_ms - EPOCH_MS) << SEQUENCE_BITS
         if self._is_random:  # another process may have the same random node, so start at a random sequence
             floor += int.from_bytes(os.urandom(2)) & MAX_SEQUENCE >> 1
@@ -134,7 +138,8 @@ class Minter:
         return text
 
     def _move_to(self, node: int) -> None:
-        # Skip to the next millisecond. Within the same one, ids with a lower node number would sort before earlier ids.
+        # When the node number changes, continue in the next millisecond. Within the same millisecond, ids with a lower
+        # node number would sort before the ids that were already minted.
         self._next_tick = (self._next_tick + MAX_SEQUENCE) & ~MAX_SEQUENCE
         self._run = iter(())
         self._node = node

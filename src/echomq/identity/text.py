@@ -30,7 +30,10 @@ def first_line(text: str | None) -> str:
 
 
 def counted(count: int, noun: str, plural: str = "") -> str:
-    """Format a count with its noun: `1 job`, `2 jobs`. Give the `plural` if an s won't do, as for `job is`."""
+    """Format a count with its noun: `1 job`, `2 jobs`.
+
+    Pass `plural` if it is not just the noun plus an s, as with `job is` and `jobs are`.
+    """
     return f"{count:,} {noun if count == 1 else plural or f'{noun}s'}"
 
 

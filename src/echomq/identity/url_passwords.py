@@ -11,7 +11,7 @@ _SECRETS: Final = tuple(
     for before, secret in (
         # People paste passwords unescaped, with / and @ in them, and may omit the colon after the user name.
         (_SERVER, r"""(?![/\[])[^\s"]{1,4096}(?=@)"""),
-        # A URL that is quoted in a message may be truncated before the @.
+        # Also match a password that has no @ after it, because a message may quote a truncated URL.
         (rf"{_SERVER}[\w.%-]{{0,256}}:", r"""(?!\d{1,5}\b|\*\*\*|port\b)[^\s"@]{20,}"""),
         (r"\w://", r"""[^\s/"':]{0,256}:[^\s/"']{0,4096}(?=@)"""),
         (r"[?&]\w{0,16}password=", r"""[^\s&"]*[^\s&"':;,]"""),

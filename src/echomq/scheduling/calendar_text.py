@@ -18,7 +18,10 @@ _FOLD: Final = re.compile(
     r"\r?\n[ \t](?![ \t]*(?:#|(?:RRULE|DTSTART|DTEND|EXDATE|FREQ|INTERVAL|COUNT|UNTIL|WKST|BY[A-Z]+) ?[:;=]))",
     re.IGNORECASE,
 )
-"""Matches a line fold: a line that starts with whitespace, unless it is just an indented property or rule part."""
+"""Matches the line break and indent with which iCalendar continues (folds) a long line.
+
+An indented line that starts with a comment, a property or a part of an RRULE does not count as a continuation.
+"""
 _PARAMETERS: Final = r'((?:;[\w-]+=(?:"[^"]*"|[^";:]*))*)'
 _START: Final = re.compile(rf"DTSTART{_PARAMETERS}:", re.IGNORECASE)
 _EXDATE: Final = re.compile(rf"EXDATE{_PARAMETERS}[:=] ?([^\s;]*)", re.IGNORECASE)
@@ -29,7 +32,10 @@ _TIMING: Final = re.compile(r"(?:DTSTART|RRULE|EXDATE|EXRULE|RDATE)[:;]", re.IGN
 
 
 class CalendarRule(NamedTuple):
-    """A rule without its parameters, the zone of its start, and its EXDATEs (dates, local times or instants)."""
+    """An RRULE from a calendar, split into the rule itself, the time zone of its DTSTART, and its EXDATEs.
+
+    `line` has no parameters such as TZID. Each EXDATE is a date, a naive local datetime or an aware datetime.
+    """
 
     line: str
     tz: str | None

@@ -10,7 +10,7 @@ from echomq.scheduling.outdated_slots import corrected, stored_slot
 
 
 def coming_runs(entry: ScheduleRecord, now_ms: int) -> Iterator[int]:
-    """Yield the due time of each upcoming run, as far as it is known. All missed runs count as one.
+    """Yield the due time of each upcoming run, as far as it is known. Several overdue runs are yielded as one.
 
     Raises `InvalidInputError` if this host cannot evaluate the schedule's timing.
     """

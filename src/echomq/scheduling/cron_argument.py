@@ -146,7 +146,8 @@ def _stored_rule(typed: str, tz: tzinfo, start_ms: int | None) -> str:
         if (following := slots.after(last_ms)) is None:
             break
         last_ms = following
-    # A local time stays correct when the zone's rules change, but is ambiguous in an hour that a clock change repeats.
+    # Write UNTIL as a local time, which stays correct if the zone's rules change. But use UTC for a rule that also runs
+    # in the hour that a clock change repeats, because a local time is ambiguous there.
     until = f"{_rule_time(last_ms, UTC)}Z" if rule.follows_clock else _rule_time(last_ms, tz)
     return re.sub(r"COUNT=[^;]+", f"UNTIL={until}", line)
 

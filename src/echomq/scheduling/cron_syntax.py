@@ -139,7 +139,8 @@ def _checked(text: str, fields: list[str]) -> str:
             raise _wrong_field(text, index)
     if field_values(SECOND, fields[SECOND]) == frozenset({0}) and not QUARTZ_DAY.search(fields[DAY_OF_MONTH]):
         fields = fields[1:]
-    # Some versions of cronsim read 5-5/3 as 5/3, which continues to the end of the field's range.
+    # Reduce a range of one value, such as 5-5/3, to that value. Some versions of cronsim would read it as 5/3, which
+    # continues to the end of the field's range.
     line = _RANGE_OF_ONE.sub(r"\1", " ".join(fields))
     if cron_line(line).first_day(0) is None:
         raise InvalidInputError(
@@ -178,7 +179,11 @@ def _short_name(index: int, word: str) -> str:
 
 
 def _respelled_range(index: int, term: str) -> str:
-    """Expand a range that wraps around the end of its field, and make an open-ended weekday step stop at Saturday."""
+    """Rewrite one range or step of a cron field in a form that Debian's cron accepts.
+
+    A range that wraps around the end of its field is split, so the hours `22-2` become `22-23,0-2`. A weekday step
+    without an end stops at Saturday, so `1/2` becomes `1-6/2` and does not match Sunday (7).
+    """
     match = _RANGE.fullmatch(term)
     if match is None or (first := _number(index, match[1])) is None:
         return term

@@ -30,7 +30,10 @@ _FORMS: Final = (
     "can say `day in it`, a function of a day, or a list of these"
 )
 _LISTS: Final[tuple[type, ...]] = (list, tuple, set, frozenset, dict)
-"""Only these exact types are iterated. A subclass, such as a holiday calendar, may contain more days than it lists."""
+"""The collection types whose items are read as a list of exclusions.
+
+The type must match exactly. A subclass, such as a holiday calendar, may contain more days than iterating yields.
+"""
 
 
 def parse_exclude(given: object) -> tuple[str, tuple[Calendar, ...]]:

@@ -49,7 +49,10 @@ class Exclusions:
         return any(day >= first and bits >> (day - first) & 1 for first, bits in self.calendars)
 
     def cover(self, line: CronLine) -> bool:
-        """Whether a cron line is excluded entirely, counting only the exclusions that match all of its days."""
+        """Return whether the exclusions remove every run of a cron line.
+
+        Only the excluded cron lines that apply on all of that line's days are considered.
+        """
         excluded = _excluded_seconds(tuple(exclusion for exclusion in self.lines if exclusion.has_days_of(line)))
         return all(excluded[second] for second in line.times)
 

@@ -21,9 +21,10 @@ def slot_before(entry: ScheduleRecord, definition: ScheduleDefinition, table: Ti
 
 
 def first_interval_field(old: ScheduleRecord, new: ScheduleDefinition, slot_ms: int, now_ms: int) -> dict[str, str]:
-    """Return the `state` for `cron.put` when a schedule's timing changes.
+    """Return the field to store, as `state` in `cron.put`, when a schedule's timing changes.
 
-    It makes the next run's interval start where the last interval under the old timing ended.
+    Each run has an interval, which normally starts at the previous scheduled time. This field makes the first interval
+    under the new timing start where the last one under the old timing ended.
     """
     if old.definition is None or old.history.last_run_ms is None:
         return {}

@@ -14,7 +14,7 @@ from echomq.protocol.validation import MAX_MS
 from echomq.scheduling.timetable import Timetable
 
 _GRACE_MS: Final = 2_000
-"""A scheduled time that is handled at most this late (two ticks of the pump) never counts as missed."""
+"""A run that is at most this late never counts as missed. This is two ticks of the loop that fires schedules."""
 
 _ON_TIME_MS: Final = 60_000
 """A slot counts as missed if it is late by more than this, or by more than a tenth of the period."""
@@ -54,7 +54,10 @@ class ScheduleTimes:
         return slot_ms + jitter if following is None else min(slot_ms + jitter, following)
 
     def due_slots(self, slot_ms: int, now_ms: int, limit: int) -> list[int]:
-        """Return the latest `limit` due slots from `slot_ms` onwards. `slot_ms` itself always counts as due."""
+        """Return the scheduled times from `slot_ms` onwards that are due at `now_ms`, but only the latest `limit`.
+
+        `slot_ms` itself always counts as due.
+        """
         until = now_ms if self.end_ms is None else min(now_ms, self.end_ms)
         found = self._between(slot_ms, until, limit + 1)
         if len(found) > 1 and self.due_ms(found[-1]) > now_ms:
@@ -106,7 +109,10 @@ def schedule_times(name: str, definition: ScheduleDefinition, slot_ms: int) -> S
 def due_run(
     times: ScheduleTimes, definition: ScheduleDefinition, slot_ms: int, due_ms: int, now_ms: int, runs: int
 ) -> DueRun:
-    """Apply `catch_up` and `max_runs` to a schedule whose slot `slot_ms` was due at `due_ms`."""
+    """Decide which runs a due schedule creates now, according to `catch_up` and `max_runs`, and when it runs next.
+
+    `slot_ms` is its oldest due scheduled time, and `due_ms` is when that became due.
+    """
     limit = 1 if definition.overlap in ("wait", "cancel") else definition.catch_up_limit or 1
     slots = times.due_slots(slot_ms, now_ms, limit)
     latest = slots[-1]

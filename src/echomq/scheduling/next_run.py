@@ -106,7 +106,8 @@ def _next_instant(line: ParsedLine, tz: tzinfo, at: int) -> int | None:
             found = first_reading(tz, at + 1, partial(_first_wall, line))
         else:
             found = _next_fixed(line, tz, at)
-        # Convert UNTIL only when the slot is near it: rules often end in the last second of 9999, which could overflow.
+        # Convert an RRULE's UNTIL to an instant only if the time that was found is close to it. Rules often end in the
+        # last second of the year 9999, and converting that could overflow.
         if isinstance(line, CronLine) or line.until is None or found is None or found < line.until - DAY:
             return found
         return found if found <= (line.until if line.until_in_utc else instant_of(tz, line.until)) else None
@@ -117,7 +118,9 @@ def _next_instant(line: ParsedLine, tz: tzinfo, at: int) -> int | None:
 def _next_fixed(line: ParsedLine, tz: tzinfo, at: int) -> int | None:
     wall = _first_wall(line, at + offset_at(tz, at) + 1)
     while wall is not None:
-        if (found := instant_of(tz, wall)) > at:  # in a repeated hour, a later wall time may be an earlier instant
+        # Skip a match that is not after `at`. In an hour that a clock change repeats, a later wall-clock time may be an
+        # earlier instant.
+        if (found := instant_of(tz, wall)) > at:
             return found
         wall = _first_wall(line, wall + 1)
     return None

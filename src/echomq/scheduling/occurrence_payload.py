@@ -31,5 +31,6 @@ def payload_for_slot(
     due = ',"at_ms":null,"delay_ms":0' if backfilled else ""
     since = "" if since_ms is None else f',"since_ms":{since_ms}'
     expires = "" if expires_in_ms is None else f',"expires_ms":{slot_ms + expires_in_ms}'
-    # Append at the end, because the last of two duplicate JSON keys wins.
+    # Append the fields to the end of the template's JSON object. If the template has the same keys, the appended values
+    # then override them.
     return template.rstrip()[:-1] + f'{due}{since},"slot_ms":{slot_ms}{expires}}}'.encode()

@@ -13,7 +13,10 @@ from echomq.scheduling.time_zones import zone
 from echomq.scheduling.timetable import Timetable
 
 CLOCK_SLACK_MS: Final = 2_000
-"""If the clock goes back by less than this, nothing is corrected: the schedule waits for it to catch up."""
+"""How far the server's clock may go back without a schedule being corrected.
+
+After such a small step, the schedule simply waits for the clock to catch up.
+"""
 
 _MAX_SHIFT_MS: Final = 3 * 3_600_000
 _MAX_SPANS: Final = 16
@@ -30,10 +33,10 @@ def utc_offset_ms(tz: str, slot_ms: int | None) -> int | None:
 
 
 def current_slot(times: ScheduleTimes, slot_ms: int, offset_ms: int | None, now_ms: int) -> int | None:
-    """Adjust a stored slot to this host's time zone data. `offset_ms` is the UTC offset that it was computed with.
+    """Return a schedule's stored next scheduled time (slot), adjusted to this host's time zone data.
 
-    The slot keeps its wall-clock time, so hosts with different data agree on which run is next, even if they disagree
-    on its instant.
+    `offset_ms` is the zone's UTC offset with which the stored time was computed. The adjusted time has the same
+    wall-clock time. So hosts with different zone data agree on which run is next, even if they disagree on its instant.
     """
     table = times.slots
     if times.after_end:
@@ -49,10 +52,12 @@ def current_slot(times: ScheduleTimes, slot_ms: int, offset_ms: int | None, now_
         if (table.after(slot_ms) or 0) - slot_ms < step_ms or all(
             table.is_slot(slot_ms + n * step_ms) for n in range(1, 24)
         ):
-            # A schedule that runs frequently just continues from here, as it does when the clocks change.
+            # The zone's offset has changed, but this schedule runs so often that its stored time need not be shifted.
+            # It continues with its next scheduled time, as it does when the clocks change.
             return times.next_slot(min(slot_ms - 1, now_ms))
-    # Take the nearest slot, because older clients store no offset, and a slot in a skipped hour was moved from its
-    # nominal time.
+    # Shift the stored time by the change in the zone's offset, and take the scheduled time nearest to the result. There
+    # may be no exact match: older clients store no offset, and a time in an hour that a clock change skips was stored
+    # as the time after the gap.
     wanted_ms = slot_ms + shift_ms
     later_ms = times.next_slot(wanted_ms - 1)
     reach_ms = _MAX_SHIFT_MS if later_ms is None else min(later_ms - wanted_ms, _MAX_SHIFT_MS)
@@ -65,7 +70,8 @@ def current_slot(times: ScheduleTimes, slot_ms: int, offset_ms: int | None, now_
 def stored_slot(entry: ScheduleRecord) -> int | None:
     """Return a schedule's next scheduled time (slot), without jitter.
 
-    For a plain period, or once an `after_end` run has ended, this is the schedule's score in its sorted set.
+    The time is normally a field of the stored schedule. For a schedule with a plain interval, or an `after_end`
+    schedule whose last run has ended, it is the schedule's score in its sorted set instead.
     """
     history = entry.history
     if entry.kind is ScheduleKind.REPEAT or (history.slot_ms is None and not history.waits_for):
@@ -74,7 +80,11 @@ def stored_slot(entry: ScheduleRecord) -> int | None:
 
 
 def timetable_of(entry: ScheduleRecord, definition: ScheduleDefinition) -> Timetable:
-    """Return a schedule's timetable, even if it has no next scheduled time from which to count its period."""
+    """Return a stored schedule's timetable.
+
+    An interval without an anchor is counted from the next scheduled time. If the schedule has none, it is counted from
+    the last scheduled time, or else from `start`.
+    """
     return Timetable.of(definition, stored_slot(entry) or entry.history.last_slot_ms or definition.start_ms or 0)
 
 
@@ -107,8 +117,9 @@ def _history_before_clock_jump(
 ) -> ScheduleHistory | None:
     """Return a schedule's corrected history if the server's clock has jumped ahead and back, or else None.
 
-    The schedule returns to the skipped slots that are in the future again, and `ran_ahead` records the slots that have
-    already run.
+    While the clock was ahead, the schedule may have skipped some scheduled times and run others too early. It goes back
+    to the skipped times that are in the future again. The times that ran too early are recorded in `ran_ahead`, so that
+    they don't run twice.
     """
     history, slot_ms = entry.history, stored_slot(entry)
     since_ms, gap, latest_ms = history.since_ms or 0, history.gap, now_ms + CLOCK_SLACK_MS
@@ -139,7 +150,11 @@ def _history_before_clock_jump(
 
 
 def state_fields(stored: ScheduleHistory, history: ScheduleHistory, tz: str, slot_ms: int | None) -> dict[str, str]:
-    """Return the `state` for `cron.put`: the corrected history fields, and the UTC offset of the next slot."""
+    """Return the extra hash fields to write with a schedule, as the `state` argument of `cron.put`.
+
+    They hold the corrections by which `history` differs from `stored`, and the zone's UTC offset at the next scheduled
+    time.
+    """
     fields = {
         name: str(getattr(history, name) or "")
         for name in ("last_slot_ms", "ended_ms", "since_ms")

@@ -163,7 +163,8 @@ def _days_of_year(days: RuleDays, year: int) -> tuple[int, ...]:
 def _times(times: RuleTimes, unit: int, step: int, first: int, positions: tuple[int, ...]) -> tuple[int, ...]:
     """Return the times in one day that match the rule, as seconds since midnight.
 
-    The day's periods last `unit` seconds each. They start at the second `first`, and then every `step` seconds.
+    The times fall within periods of `unit` seconds: an hour for FREQ=HOURLY, or the whole day for DAILY and longer. The
+    day's first period starts `first` seconds after midnight, and another one starts every `step` seconds.
     """
     periods = list(range(first, DAY, step))
     within: tuple[int, ...] = (0,)
@@ -178,9 +179,10 @@ def _times(times: RuleTimes, unit: int, step: int, first: int, positions: tuple[
 
 
 def _at_positions(times: tuple[int, ...], positions: tuple[int, ...], before: int, total: int) -> tuple[int, ...]:
-    """Select the `times` at the BYSETPOS `positions`.
+    """Return those of `times` that the rule's BYSETPOS `positions` select.
 
-    Positions count within a whole period, which has `total` occurrences. `before` of those come before `times`.
+    BYSETPOS numbers the occurrences in one period of the rule, such as a month for FREQ=MONTHLY. The period has `total`
+    occurrences, of which the first `before` are earlier than `times`.
     """
     indexes = {(position - 1 if position > 0 else total + position) - before for position in positions}
     return tuple(times[index] for index in sorted(indexes) if 0 <= index < len(times))

@@ -57,8 +57,8 @@ def zone_name(tz: object) -> str:
         name = getattr(tz, "key", None) or getattr(tz, "zone", None)  # zoneinfo, pytz
         if name is None and (offset := tz.utcoffset(None)) is not None:
             if offset:
-                # A fixed offset often comes from datetime.now().astimezone(), which drops the host's daylight saving
-                # rules.
+                # Reject a fixed offset other than UTC. It often comes from datetime.now().astimezone(), which drops the
+                # host's daylight saving rules.
                 raise InvalidInputError(_offset_message(tz, offset))
             name = "UTC"
     if not isinstance(name, str):

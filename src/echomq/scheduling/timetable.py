@@ -120,8 +120,8 @@ class Timetable:
     def _skip_exclusions(self, first_ms: int) -> int | None:
         """Return the first slot that is not excluded, starting with the slot `first_ms`.
 
-        Slots can keep landing on excluded times for months. To save work, a day is skipped if a day with the same times
-        and exclusions had no allowed slot.
+        The scheduled times can keep landing on excluded times for months. To save work, the search skips a day if it
+        has already found nothing on another day with the same scheduled times and the same exclusions.
         """
         slots, tz, excluded = self._slots, self.zone, exclusions(self.exclude)
         searched: dict[int, list[object]] = {}

@@ -75,7 +75,9 @@ def first_reading(zone: tzinfo, at: int, first_wall: Callable[[int], int | None]
         if (changed := next_clock_change(zone, at, min(found, at + 2 * _MAX_CLOCK_CHANGE_S))) is not None:
             at = changed
         elif found > at + 2 * _MAX_CLOCK_CHANGE_S:
-            at = found - _MAX_CLOCK_CHANGE_S  # clock changes far from both `at` and `found` make no difference
+            # Skip ahead to just before the match, because a clock change that is far from both `at` and `found` does
+            # not affect the result.
+            at = found - _MAX_CLOCK_CHANGE_S
         else:
             return found
 

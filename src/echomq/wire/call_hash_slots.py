@@ -30,9 +30,9 @@ def slot_for(call: Call[object]) -> int:
 def first_to_wait(sent: Iterable[Call[object]], unsent: Iterable[tuple[Call[object], bool]]) -> int | None:
     """Return the index of the first call in `unsent` that must wait for an earlier call's reply, or None.
 
-    That is an ordered plain command that follows an unanswered script which writes to the same hash slot. While a slot
-    is being migrated, the server refuses scripts (because of their guard key) but not plain commands, so the command
-    would overtake the script.
+    A plain command (not a script) that must stay in order has to wait if an earlier script that writes to the same hash
+    slot is still unanswered. While a hash slot is being migrated, the server refuses scripts but runs plain commands,
+    so the command would overtake the script. Scripts are refused because they declare a guard key, which never exists.
     """
     written: set[int] = set()
     earlier = iter(sent)

@@ -72,7 +72,10 @@ async def _submit_sequentially(calls: list[Call[Any]], submit: Callable[[Call[An
 def run_plan_blocking(
     plan: Plan[T], run: Callable[[Call[Any]], Any], run_many: Callable[[list[Call[Any]]], Any] | None = None
 ) -> T:
-    """Like `run_plan`, but the functions return their results directly, so the coroutine never suspends."""
+    """Like `run_plan`, but for blocking functions `run` and `run_many`.
+
+    They return their results directly, so `run_plan` finishes without an event loop.
+    """
     try:
         run_plan(plan, partial(_as_coroutine, run), run_many and partial(_as_coroutine, run_many)).send(None)
     except StopIteration as stop:
@@ -86,7 +89,10 @@ async def _as_coroutine(run: Callable[[T], Any], trip: T) -> Any:
 
 
 def each_trip_through(plan: Plan[T], make: Callable[[RoundTrip], Plan[Any]]) -> Plan[T]:
-    """Wrap a plan so that each of its round trips runs as the plan `make(trip)`, whose result serves as the reply."""
+    """Wrap `plan` so that `make` can intercept each of its round trips.
+
+    Instead of a round trip `trip`, the plan `make(trip)` is run, and its result is passed to `plan` as the reply.
+    """
 
     @coroutine
     def submit(trip: RoundTrip) -> Plan[Any]:

@@ -144,7 +144,10 @@ class ConnectorOptions:
 
     @property
     def handshake_wait_s(self) -> float:
-        """How long a handshake waits for a server that is not ready. With `patience`, the connector waits instead."""
+        """How long the handshake waits for a server that is not ready, such as one that is loading its data.
+
+        This is 0 if `patience` is set, because the connector then does the waiting by connecting again.
+        """
         return self.timeout if self.patience is None else 0.0
 
     @property
@@ -153,7 +156,10 @@ class ConnectorOptions:
         return (self.timeout if self.patience is None else self.patience) + self.connect_s + self.call_timeout
 
     def own_limit_s(self, seconds: float | None) -> float:
-        """Return the call's timeout if the caller set a custom one, which also limits retries, or else infinity."""
+        """Return the limit that a call's timeout, `seconds`, puts on the time spent retrying the call.
+
+        Only a custom timeout limits retries. For the default timeout or None, the result is infinity.
+        """
         return float("inf") if seconds is None or seconds == self.call_timeout else seconds
 
     def seconds(self, timeout: Timeout) -> float | None:

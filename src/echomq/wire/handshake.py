@@ -157,8 +157,8 @@ def handshake(
     `primary_only`. Raises `ClusterFoundError` for a node of a cluster that is not yet known as one.
     """
     in_cluster = bool(target.cluster_role)
-    # A cluster always uses scripts (wire version 4), because native commands don't accept the guard key that scripts
-    # need there.
+    # A cluster always uses scripts (wire version 4). There each script declares an extra guard key, so that it is
+    # refused while its hash slot is being migrated, and the native commands don't accept that key.
     wire = 4 if in_cluster else wire or target.wire or native_or_script.DEFAULT
     target = yield from _with_password(target)
     server = yield from _greet(target, name)
@@ -357,7 +357,10 @@ def _fence_is_elsewhere(target: Target, ours: str, seen: Outcome) -> Exchange[No
 
 
 def _load_missing(target: Target, scripts: Sequence[Script], known: Outcome) -> Exchange[Sequence[Script]]:
-    """Load missing scripts, so that NOSCRIPT only follows a SCRIPT FLUSH. Return the scripts known to be loaded."""
+    """Load the scripts that the server lacks, and return the scripts that are known to be loaded.
+
+    After this, a call gets a NOSCRIPT error only if someone runs SCRIPT FLUSH.
+    """
     if not isinstance(known, list):
         text = known.reply if isinstance(known, ServerError) else repr(known)
         _log.warning("%s: %s%s", target.address, text, server_warnings.acl_advice(target))

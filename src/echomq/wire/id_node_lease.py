@@ -94,7 +94,8 @@ class NodeLease:
                 self._until = began + LEASE_MS / 1_000
         except EchoMQError as error:
             if self.node is not None and time.monotonic() >= self._until:
-                # The lease has expired, so another process may hold this node by now.
+                # Renewing has failed and the lease has expired, so another process may hold this node number by now.
+                # Switch to a random one.
                 self.node = None
                 minter.node = _random.randrange(_NODES)
             _log.debug("%s: node lease not kept: %s", self._address, error)

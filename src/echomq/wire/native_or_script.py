@@ -64,19 +64,19 @@ def native_scripts(address: str, wire: Wire, answer: Reply | ServerError) -> fro
 
 
 def _is_outdated(script: Script, info: Reply) -> bool:
-    """Whether a native command comes from an outdated module, which lacks `_VERSION_MARKER` in its COMMAND INFO.
+    """Whether a native command comes from an outdated module, and so must not be used.
 
-    Such a command would ignore the time that a lane must sit out (its rest), and possibly the schedules in `plans` or a
-    job's priority.
+    Such a command lacks `_VERSION_MARKER` in its COMMAND INFO. It would ignore that a lane is closed for a time
+    (resting), and possibly also a job's priority or the schedules in the `plans` set.
     """
     return script.name in _NEED_VERSION_MARKER and _VERSION_MARKER not in repr(info)
 
 
 class ScriptPreference:
-    """Tracks the queues whose claims or settlements the native commands recently declined on a connection.
+    """Tracks, for one connection, the queues for which a native command recently declined to claim or complete jobs.
 
-    The next 64 such calls go straight to the script, so that a queue with lanes does not pay an extra round trip for
-    every call.
+    A declined call has to be sent again as a script. So the queue's next 64 such calls go straight to the script, and a
+    queue with lanes does not pay an extra round trip for every call.
     """
 
     __slots__ = ("_remaining",)
@@ -96,7 +96,10 @@ class ScriptPreference:
         self._remaining[call.script, queue_of(call)] = _CALLS_AS_SCRIPT
 
     def prefers_script(self, call: Call[object]) -> bool:
-        """Return whether to send this call as a script, and count it if so."""
+        """Return whether to send this call as a script, because the native command recently declined a similar call.
+
+        If so, this uses up one of the queue's 64 calls that go straight to the script.
+        """
         key = call.script, queue_of(call)
         left = self._remaining.get(key, 0)
         if left > 1:

@@ -87,7 +87,11 @@ class Reachability(Outage):
         return options.patience is not None and not self._has_answered
 
     def connect_s(self, options: ConnectorOptions) -> float:
-        """Return the connect timeout. Once `patience` has run out it is short, except for an occasional full try."""
+        """Return the timeout for the next connect.
+
+        Once the server has been down for longer than `patience`, the timeout is short, so that calls fail quickly. Now
+        and then a connect still gets the full timeout.
+        """
         if not self.wait_s(options) and time.monotonic() - self._timed_out_at < _FULL_CONNECT_EVERY_S:
             return min(_BRIEF_CONNECT_S, options.connect_s)
         return options.connect_s

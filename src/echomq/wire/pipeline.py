@@ -227,7 +227,8 @@ class Pipeline(Generic[S]):
         self.limits, self.native, self.falls_back = terms.limits, terms.native, terms.falls_back
         self._greeted, self.replica, self.primary = True, terms.replica, terms.primary
         self._in_cluster = self.listed.is_left_to_router = terms.in_cluster
-        # On a replica, mark no script as working. Otherwise `is_ready` would let a write bypass the check in `take`.
+        # On a replica, don't record the loaded scripts as known to work. Otherwise `is_ready` would allow the fast
+        # path, which bypasses the check in `take` that refuses writes to a replica.
         if not terms.replica:
             self._proven[False].update(terms.loaded)
 
@@ -238,7 +239,8 @@ class Pipeline(Generic[S]):
 
     def reason_to_leave(self) -> str:
         """Return the error reply that shows that this server is not the primary, or an empty string."""
-        if self._in_cluster:  # the node may still have other slots
+        # In a cluster, keep the connection, because the node may still be the primary of other hash slots.
+        if self._in_cluster:
             return ""
         return next((error.text for error in self.turned_away.values() if error.refusal in NOT_HERE), "")
 
@@ -251,7 +253,10 @@ class Pipeline(Generic[S]):
         self.turned_away.clear()
 
     def take_back(self, pending: Iterable[PendingCall[S]]) -> dict[PendingCall[S], EchoMQError]:
-        """Forget the temporarily refused calls, and return for each call in `pending` the reason it did not run."""
+        """Give up resending the temporarily refused calls on this connection, so that the caller can retry them.
+
+        Return each call in `pending` with an error that says why it did not run.
+        """
         away = self.turned_away
         other = ErrorReply(Refusal.HELD_BACK.value) if self._in_cluster else next(iter(away.values()))
         by_slot = {slot_for(entry.call): error for entry, error in away.items() if entry.call.keys}
@@ -335,7 +340,10 @@ class Pipeline(Generic[S]):
         return None if count is None else deque(unsent.popleft() for _ in range(count))
 
     def _turn_away_writes(self, unsent: deque[PendingCall[S]]) -> bool:
-        """Refuse all the calls if any of them writes. A writable replica would confirm jobs that no worker sees."""
+        """On a replica, refuse all the unsent calls if any of them writes, and return whether they were refused.
+
+        A writable replica would accept the writes, and so confirm jobs that no worker ever sees.
+        """
         if not any(writes(entry.call) for entry in unsent):
             return False
         while unsent:
@@ -410,7 +418,9 @@ class Pipeline(Generic[S]):
             self.broken = error.text
             return False
         if self._turns_away(entry.call, error):
-            if entry.waiter is not None:  # a SCRIPT LOAD is recreated for the call that needs it
+            # Don't queue the pipeline's own calls for resending. A SCRIPT LOAD is created again when the call that
+            # needs it is resent.
+            if entry.waiter is not None:
                 self._turn_away(entry, error)
             return False
         if entry.waiter is None:
@@ -438,7 +448,8 @@ class Pipeline(Generic[S]):
         if sends >= _MAX_SENDS:
             return True
         self._send_counts[entry] = sends
-        self._proven[False].intersection_update((None,))  # SCRIPT FLUSH removes every script
+        # The server lacks this script, so assume that a SCRIPT FLUSH has removed all the others too.
+        self._proven[False].intersection_update((None,))
         self.to_resend.append(entry)
         return False
 
@@ -463,14 +474,20 @@ class Pipeline(Generic[S]):
         return entry.ordered and self._unproven.get(native_or_script.queue_of(entry.call), script) is not script
 
     def _mark_unproven(self, entry: PendingCall[S]) -> None:
-        """Make later calls to this call's queue wait for its reply, except for calls that use the same script."""
+        """Record that this call may have to be resent, so that later calls to its queue wait for its reply.
+
+        Calls that use the same script need not wait, unless this call is a native command that might be declined.
+        """
         script = entry.call.script
         if entry.ordered and entry.call.keys:
             all_wait = entry.native and script in native_or_script.may_need_script()
             self._unproven.setdefault(native_or_script.queue_of(entry.call), _ALL if all_wait else script)
 
     def _mark_proven(self, entry: PendingCall[S]) -> None:
-        """Record that the call's script or native command works, unless it is a command that declines some calls."""
+        """Record that the call's script or native command works on this connection, so that later calls need not wait.
+
+        A native command that declines some calls is never recorded, because its next call may still have to be resent.
+        """
         script = entry.call.script
         if not (entry.native and script in native_or_script.may_need_script()):
             self._proven[entry.native].add(script)

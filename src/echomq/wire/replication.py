@@ -39,16 +39,25 @@ from echomq.wire.url import Target
 _log: Final = logging.getLogger("echomq")
 
 REMEMBER_IDS_MS: Final = 120_000
-"""With replicas, a completed job's id stays taken at least this long, so that its send can be repeated."""
+"""With `replicas`, the minimum time for which a completed job's id stays taken.
+
+During this time, a sender can repeat an unconfirmed send without creating the job again.
+"""
 
 _REPEATED_BY_WORKERS: Final = frozenset({"complete", "complete_many", "flow_deliver", "enqueue_owed_callback"})
-"""Scripts whose replies are held for only one `WAIT`, because a worker's other calls queue behind them."""
+"""The scripts whose calls fail if the first `WAIT` does not confirm them, instead of waiting longer for replicas.
+
+A worker repeats these calls, and a longer wait would hold up its other calls on the connection.
+"""
 
 _CLAIMS: Final = frozenset({"claim", "claim_for_batches"})
 """Scripts that wait for replicas only if they have claimed jobs."""
 
 _SENT_IN_PARTS: Final = frozenset({"flow_upload", "flow_backup_store"})
-"""Scripts that upload in parts, of which only the last waits. Arguments two and three are the part number and count."""
+"""The scripts that upload data in several parts, one per call. Only the last part waits for replicas.
+
+Their second and third arguments are the part's number and the number of parts.
+"""
 
 REPLICATED: Final = _REPEATED_BY_WORKERS | {
     *_SENT_IN_PARTS,
@@ -60,10 +69,11 @@ REPLICATED: Final = _REPEATED_BY_WORKERS | {
     "flow_add",
     "flow_add_rest",
     "flow_build",
-    # The next two scripts look up the children that an earlier run of a job added.
+    # The next two scripts look up the children that an earlier run of a job added. They wait so that the replicas are
+    # known to have those children too.
     "flow_existing_children",
     "flow_recorded",
-    "memo_load",  # this script decides whether a wait for a signal has timed out
+    "memo_load",  # waits for replicas because it decides whether a job's wait for a signal has timed out
     "memo_put",
     "signal",
     "signal_again",
@@ -80,11 +90,12 @@ REPLICATED: Final = _REPEATED_BY_WORKERS | {
     "repeat_register",
     "repeat_upsert",
     "repeat_cancel",
-    # Moving a schedule takes several calls, and each relies on the previous one, which ran on another node.
+    # The next three scripts wait for replicas because moving a schedule takes several calls, and each call relies on
+    # the previous one, which ran on another node.
     "cron_rename",
     "declared_write",
     "copy_write",
-    "complete_and_claim",  # with replicas, a worker completes and claims in separate calls instead
+    "complete_and_claim",  # a worker with `replicas` doesn't use this script, but makes two separate calls
 }
 """The scripts that wait for replicas. Lease and upkeep scripts don't, as their work is redone after a failover."""
 
@@ -121,7 +132,7 @@ class ReplicatedPipeline(Pipeline[S]):
         self._options = options
         self._state = _by_address.setdefault((target.address, options.replicas), ReplicaState())
         self._held: dict[PendingCall[S], tuple[Answer, float]] = {}
-        """The calls that ran, each with its reply and the time until which it may wait."""
+        """The calls whose replies are held back until replicas confirm them, each with its reply and its deadline."""
         self._write: PendingCall[S] | None = None
         self._wait: PendingCall[S] | None = None
         self._wait_began = 0.0
@@ -160,7 +171,8 @@ class ReplicatedPipeline(Pipeline[S]):
         if self._overdue is not None:
             self._give_up(self._overdue)
             if self.refused and not self._held:
-                # The replicas may have switched to a new primary, and the address may lead to it by now.
+                # The calls have failed for lack of replicas, so mark this server as replaced, which makes the connector
+                # reconnect. The replicas may have switched to a new primary, and the address may lead to it by now.
                 self.primary = Primary(replaced=True)
                 return b""
         before = len(self.sent)
@@ -180,9 +192,10 @@ class ReplicatedPipeline(Pipeline[S]):
         return data + self._wait.packed
 
     def _append(self, call: Call[object], behind: PendingCall[S]) -> PendingCall[S]:
-        """Append an internal call that shares the waiter and timeout of `behind`.
+        """Add an internal call (the `WAIT`, or the dummy write before it) to the sent calls, and return it.
 
-        This lets the connector see which caller is waiting for the internal call.
+        It shares the waiter and timeout of the call `behind`, so that the connector sees which caller is waiting for
+        it.
         """
         self.sent.append(entry := PendingCall(call, behind.waiter, pack(call), behind.timeout, behind.deadline))
         return entry
@@ -216,7 +229,9 @@ class ReplicatedPipeline(Pipeline[S]):
         self._failed_writes = self._failed_writes + 1 if isinstance(answer, ErrorReply) and self._held else 0
         if self._failed_writes and _is_forbidden(answer):
             self._overdue = answer
-        elif self._failed_writes > 1:  # tolerate one failure, as the dummy write's queue may have moved to another node
+        # Give up on the connection only when the dummy write before `WAIT` fails twice in a row. A single failure may
+        # just mean that the queue whose key it writes has moved to another node.
+        elif self._failed_writes > 1:
             self.broken = f"it cannot wait for its replicas: {answer!s}"
 
     def _on_wait(self, answer: Answer) -> list[PendingCall[S]]:
@@ -242,7 +257,10 @@ class ReplicatedPipeline(Pipeline[S]):
         return isinstance(answer, ErrorReply) or not self._state.seen or time.monotonic() >= self._held[entry][1]
 
     def _give_up(self, answer: Answer) -> None:
-        """Fail the held calls whose time is up. Patience counts from when the replicas fell behind."""
+        """Fail the calls that have waited too long for replicas to confirm them.
+
+        `replica_patience` counts from when the replicas first fell behind, not from when each call was sent.
+        """
         self._overdue = None
         outage = self._state.outage = self._state.outage or Outage()
         outage.record_failure(self._wait_began)

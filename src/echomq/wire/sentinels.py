@@ -37,7 +37,10 @@ _ASK_EVERY_S: Final = 0.5
 _LISTEN_S: Final = 10.0
 """How long to listen to one Sentinel before switching, so as not to stay on one that is cut off from the others."""
 _TRUST_EPOCH_S: Final = 5.0
-"""An epoch that no Sentinel has reported for this long is forgotten, because newly set up Sentinels count from 0."""
+"""How long to remember a service's epoch (its failover counter) once no Sentinel reports it.
+
+It must be forgotten eventually, because newly set up Sentinels count from 0 again.
+"""
 _HINTS: Final = ("+switch-master", "+promoted-slave")
 """The Sentinel pub/sub channels that indicate a failover.
 
@@ -336,9 +339,11 @@ class PrimaryFinder:
                 _log.debug("cannot listen to the Sentinel %s: %s", sentinel.address, error)
 
     def _on_report(self, report: PrimaryReport, *, changed: bool) -> None:
-        """Adopt a report if the Sentinel changed its answer, has a higher epoch, or confirms the known primary.
+        """Handle a Sentinel's report of where the primary is.
 
-        A Sentinel that merely disagrees may be out of date, or may use another host name.
+        The report is adopted if that Sentinel has changed its answer, has a higher epoch, or confirms the known
+        primary. Any other report is ignored, because the Sentinel may be out of date, or may use another host name for
+        the same server.
         """
         known = self._known
         if known is not None and (changed or report.epoch > known.epoch or report.place == known.place):

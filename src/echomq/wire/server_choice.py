@@ -274,5 +274,7 @@ def _announce(source: EmbeddedSource) -> None:
     _announced.add(text)
     if not _log.disabled:
         _log.warning("%s", text)
-    elif sys.stderr is not None:  # by default, `dictConfig` disables every logger that it does not mention
+    # Our logger is disabled, so write to stderr. By default, `dictConfig` disables every logger that it does not
+    # mention.
+    elif sys.stderr is not None:
         sys.stderr.write(f"{text}\n")

@@ -34,7 +34,7 @@ class Limits:
     setting: str = _BULK
     """The name of the server setting that `string` comes from."""
     round_trip: int = _MAX_ROUND_TRIP_BYTES
-    """The total size of unanswered calls. A larger call is sent alone.
+    """The maximum total size of the calls that are sent but not yet answered. A larger call is sent alone.
 
     This is half of what the server buffers for a paused client (CLIENT PAUSE) before disconnecting it, capped to limit
     our own memory use.

@@ -19,7 +19,8 @@ QUESTIONS: Final[tuple[tuple[Arg, ...], ...]] = (
     ("INFO", "memory"),
     ("INFO", "persistence"),
     ("CONFIG", "GET", "save", "appendfsync", "no-appendfsync-on-rewrite"),
-    # No script has this hash. NOSCRIPT means the user may run scripts on our keys; NOPERM means they may not.
+    # Test the user's permissions with a hash that no script has. The reply NOSCRIPT means that the user may run scripts
+    # on our keys, and NOPERM means that they may not.
     ("EVALSHA", "0" * 40, 1, "emq:{preflight}:none"),
 )
 

@@ -145,7 +145,8 @@ class _Select:
     def poll(self, timeout_ms: float | None = None, /) -> Sequence[object]:
         until = math.inf if timeout_ms is None else time.monotonic() + timeout_ms / 1_000
         while True:
-            step_s = min(max(until - time.monotonic(), 0), system.SIGNAL_POLL_S)  # so that Ctrl-C is handled
+            # Wait in short steps, so that Ctrl-C is handled during a long wait.
+            step_s = min(max(until - time.monotonic(), 0), system.SIGNAL_POLL_S)
             try:
                 readable, writable, _ = select.select(self._reading, self._writing, [], step_s)
             except ValueError:  # the socket is closed, which `select.poll` reports as an event

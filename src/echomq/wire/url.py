@@ -168,7 +168,11 @@ class Target:
     """A function that returns the password, used instead of `password`."""
     replicas: int = 0
     cluster_role: Literal["", "node", "home"] = ""
-    """Set by the router for cluster nodes. Connecting to the home node fails unless the fence key is on that node."""
+    """The server's role in a cluster, or an empty string outside one.
+
+    `"home"` is the node that is expected to store the version fence, and connecting to it fails if the fence key is on
+    another node. `"node"` is any node.
+    """
 
     def at(self, host: str, port: int) -> Target:
         """Return the same settings for one server at another address."""
@@ -308,7 +312,9 @@ def redacted(url: str) -> str:
     credentials, _, place = rest.rpartition("@")
     place = re.split("[?#&]", place)[0]
     if ("=" in credentials and re.search("[?&,;]", credentials)) or "=" in place or not _PLACE.fullmatch(place):
-        return f"{scheme}://***"  # the '@' is inside an option's value, or is missing
+        # Hide everything after the scheme. The '@' is missing or is inside an option's value, so the text that looks
+        # like a host may be part of a secret.
+        return f"{scheme}://***"
     return f"{scheme}://{'***@' if credentials else ''}{place}"
 
 
@@ -410,7 +416,10 @@ def _tls(options: dict[str, str], shown: str) -> TLS:
 
 
 def _certificates(text: str, shown: str) -> str:
-    """Return the PEM text, repaired. Pasted unencoded into a URL, it loses its newlines, and '+' becomes a space."""
+    """Return the PEM certificates of a URL's `ssl_ca_data` option, repaired.
+
+    A certificate that is pasted into a URL without encoding loses its newlines, and each '+' becomes a space.
+    """
     bodies: list[str] = re.findall(rf"(?a){ssl.PEM_HEADER}([\w\s+/=]+){ssl.PEM_FOOTER}", text)
     if not bodies:
         raise InvalidInputError(

@@ -58,7 +58,8 @@ class Backfill:
 
     def _send_one(self, since_ms: int, slot_ms: int, *, events: bool) -> Plan[Admitted]:
         own = self.definition
-        # If the schedule has a lane, its limits must hold. So the backfill uses that lane, with the lowest priority.
+        # If the schedule has a lane, the backfill's jobs must respect that lane's limits too. So they go into that
+        # lane, with the lowest priority.
         options = options_of(
             group=own.group or lane_id(self.lane),
             lane_text=own.lane if own.group else self.lane,

@@ -205,7 +205,10 @@ ScheduleOption: TypeAlias = Every | Cron | Sequence[Every | Cron]
 
 
 def declared(schedule: ScheduleOption | None) -> tuple[DeclaredSchedule, ...]:
-    """Validate the `schedule=` option as far as possible without the function."""
+    """Validate the `schedule=` option of `@mq.job`, and return its schedules.
+
+    Their arguments are checked later, by `check_arguments`, which needs the job's function.
+    """
     if schedule is None:
         return ()
     wanted: Sequence[object] = schedule if isinstance(schedule, (list, tuple)) else (schedule,)

@@ -137,7 +137,10 @@ def definition_for(
     kwargs: dict[str, object],
     owner: str,
 ) -> tuple[ScheduleDefinition, Timing]:
-    """Encode the arguments and read the calendars. Return the definition to store and the timing to register."""
+    """Return the definition to store for a schedule, and the timing to register it with.
+
+    This encodes the job's arguments, and evaluates the holiday calendars and functions in the `exclude` option.
+    """
     from echomq.app.schedules.preview import read_calendars
 
     within("the name of a job", job.name, MAX_NAME)
@@ -149,7 +152,11 @@ def definition_for(
 
 
 def check_options(timing: Timing, options: SendOptions) -> None:
-    """Raise `InvalidInputError` for an option that no schedule can have, or an `expires` that jitter could outlast."""
+    """Raise `InvalidInputError` if the send options don't suit a schedule.
+
+    Some options are never allowed on a schedule. `expires` must also be longer than the jitter, or a run could expire
+    before it is due.
+    """
     if refusal := options.refusal(Use.SCHEDULE, "no occurrence can have"):
         raise InvalidInputError(f"the schedule has {refusal}")
     jitter_ms = timing.definition.jitter_ms

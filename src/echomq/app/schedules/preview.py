@@ -18,10 +18,10 @@ _MAX_CALENDAR_READS: Final = 10
 
 
 def read_calendars(timing: Timing, now_ms: int) -> Timing:
-    """Return the timing with its calendars evaluated and their excluded days stored in the definition.
+    """Evaluate the holiday calendars and functions of `exclude`, and return a timing that stores their days off.
 
-    The days cover two years, or more if that is needed to reach an allowed slot. Raises `InvalidInputError` if a
-    calendar fails or allows no slot.
+    They are evaluated for the next two years, or further if the schedule's first run is later than that. Raises
+    `InvalidInputError` if a calendar raises, or excludes every scheduled time.
     """
     if not timing.calendars:
         return timing

@@ -41,7 +41,7 @@ class Registered:
     kept: bool
     """Whether an existing schedule kept its next run. New times, or a new option such as `end`, can move that run."""
     caught_up: int = field(default=0, compare=False)
-    """If runs were due when the times changed, the number of them that were sent first, according to `catch_up`."""
+    """The number of overdue runs that were sent, as `catch_up` allows, before the schedule's times were changed."""
     dropped: int = field(default=0, compare=False)
     """The number of runs that were due when the times changed and were not sent, counted up to 1,000."""
 
@@ -75,7 +75,9 @@ def register(
         if old is not None and (slots := _abandoned_due_slots(old, definition, next_run, now_ms)):
             missed = max(missed, len(slots))
             if call := _catch_up(store, old, definition, next_run, slots[-1], now_ms=now_ms):
-                fired = yield call  # firing changes the record, so the write below fails and the loop reads it again
+                # Firing changes the stored schedule, so the write below reports a conflict and the loop reads the
+                # schedule again.
+                fired = yield call
                 caught_up += len(fired.ids)
                 missed = caught_up if fired.verdict is Firing.LOST else missed
                 if fired.verdict is Firing.DUPLICATE:
@@ -221,7 +223,10 @@ def resume(store: ScheduleStore, name: str) -> Plan[bool]:
 
 
 def run_now(store: ScheduleStore, name: str) -> Plan[tuple[str, str, bool]]:
-    """Enqueue an extra occurrence. Return its id, its job's name, and whether an existing job held the dedup key."""
+    """Enqueue an extra run of a schedule, and return (job id, job name, whether it is a duplicate).
+
+    The run is a duplicate if an existing job holds the schedule's deduplication key.
+    """
     from echomq.scheduling.intervals import slot_before
     from echomq.scheduling.occurrence_payload import payload_for_slot
     from echomq.scheduling.outdated_slots import timetable_of
@@ -266,8 +271,9 @@ def next_run_of(
         if before == definition and paused == history.paused:
             return NextRun(slot_ms, old.next_ms, paused)
     if definition.after_end and history.ended_ms is not None:
-        # Normally count from when the last run ended. But a schedule doesn't wait for the run that reaches `max_runs`
-        # or `end`, so `ended_ms` may belong to the run before that one.
+        # An `after_end` schedule normally counts its interval from the end of its last run. But the end of the run that
+        # reached `max_runs` or `end` is not recorded, so `ended_ms` may belong to the run before it. In that case,
+        # count from the last run's scheduled time.
         slot_ms = schedule_times(name, definition, 0).next_slot(max(history.ended_ms, history.last_slot_ms or 0))
     elif old is None or slot_ms is None or not _next_run_still_valid(old, definition, slot_ms, now_ms):
         goes_on = before is not None and same_times(before, definition)
@@ -275,8 +281,9 @@ def next_run_of(
     elif history.paused and not paused and slot_ms <= now_ms and not definition.after_end:
         slot_ms = schedule_times(name, definition, slot_ms).next_slot(now_ms)
     elif before is not None and before.exclude != definition.exclude:
-        # The exclusions changed, so this slot may now be excluded, or an earlier slot allowed. An interval that has not
-        # started yet has no earlier slot.
+        # The exclusions have changed, so the next scheduled time may now be excluded, or an earlier one may now be
+        # allowed. Don't look for an earlier time if the schedule is still waiting for `first_in` to pass before its
+        # first run.
         is_delayed = definition.every_ms is not None and timing.first_in_ms and not history.last_id
         earliest_ms = slot_ms if is_delayed else min(slot_ms, max(now_ms, history.last_slot_ms or 0) + 1)
         slot_ms = schedule_times(name, definition, slot_ms).first_allowed(earliest_ms)
@@ -302,7 +309,10 @@ def same_times(before: ScheduleDefinition, new: ScheduleDefinition) -> bool:
 def _first_slot(
     name: str, definition: ScheduleDefinition, timing: Timing, now_ms: int, last_ms: int | None, *, goes_on: bool
 ) -> int | None:
-    """Return the first slot of a new timing that is after now and after every earlier slot."""
+    """Return a schedule's first scheduled time under its new timing.
+
+    The result is not in the past, and not before `last_ms`, the scheduled time of the schedule's last run.
+    """
     from echomq.scheduling.missed_runs import schedule_times
 
     base_ms, after_ms = timing.base_ms, max(now_ms, -1 if last_ms is None else last_ms)
@@ -318,7 +328,11 @@ def _first_slot(
 
 
 def _last_slot(old: ScheduleRecord | None, now_ms: int) -> int | None:
-    """Return a schedule's last slot. A plain interval doesn't store it, so infer it from the next slot if plausible."""
+    """Return the scheduled time of a schedule's last run, or None if it is unknown.
+
+    A schedule with a plain interval does not store that time. It is then taken to be one interval before the next run,
+    provided that the result is not in the future and the next run is not due yet.
+    """
     if old is None:
         return None
     history, before = _history(old), old.definition

@@ -355,7 +355,9 @@ def info_of(queue: str, entry: ScheduleRecord, now_ms: int, job: str | None) -> 
     if history.waits_for:
         next_ms = None
     elif definition and definition.after_end:
-        with suppress(InvalidInputError):  # the stored due time ignores exclusions, jitter and `end`
+        # For an `after_end` schedule, compute the next run, because the stored due time ignores exclusions, jitter and
+        # `end`.
+        with suppress(InvalidInputError):
             next_ms = next(coming_runs(entry, now_ms), None)
     plain = entry.kind is ScheduleKind.REPEAT
     return ScheduleInfo(

@@ -31,9 +31,10 @@ _SPAN_MS: Final = 900_000
 
 
 class Part(NamedTuple):
-    """A queue, and the index range of its schedules to read.
+    """A queue to show in a timeline, and which of its schedules to read.
 
-    Schedules with a plain interval come first, and each kind of schedule is sorted by next run.
+    `schedules` is a range of positions in the list of the queue's schedules. That list has the schedules with a plain
+    interval first and then the others, and each group is sorted by next run.
     """
 
     queue: QueueInfo
@@ -51,7 +52,7 @@ class Unlisted:
 
 @dataclass(slots=True)
 class ComingRuns:
-    """The due times of a schedule's upcoming runs. All missed runs count as one."""
+    """The due times of a schedule's upcoming runs. If several runs are overdue, they are listed as one."""
 
     schedule: ScheduleInfo
     record: ScheduleRecord
@@ -65,7 +66,8 @@ class ComingRuns:
 class Timeline:
     """A queue's upcoming jobs and schedule runs.
 
-    `jobs` has the first scheduled jobs. If only this queue is read, the first pending jobs outside lanes precede them.
+    `jobs` has the scheduled jobs that are due soonest. If the timeline shows only this queue, `jobs` begins with the
+    first few pending jobs that are not in a lane.
     """
 
     queue: QueueInfo

@@ -1,4 +1,7 @@
-"""The clusters that this process uses. A new connector finds one here even if the node in its URL is gone."""
+"""A cache of the slot maps of the clusters that this process uses.
+
+With it, a new connector can reach a cluster even if the node in its URL is gone.
+"""
 
 from __future__ import annotations
 

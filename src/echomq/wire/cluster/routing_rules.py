@@ -79,7 +79,8 @@ class RoutingRules:
         slot = self._slots.healthy_slot() if _any_node_answers(call) else slot_for(call)
         if call is SLOT_RANGES:
             call = replace(call, decode=self._read_ranges)
-        # Don't wrap SCAN in a script if there is only one primary, because a hosted service may refuse that.
+        # `guarded` would wrap a SCAN in a script. Skip that if the cluster has only one primary, because a hosted
+        # service may refuse such a script.
         elif not (call.command == "SCAN" and self._slots.has_one_primary):
             call = guarded(call)
         entry = RoutedCall(call, waiter, pack(call), timeout, ordered=ordered)
@@ -101,7 +102,8 @@ class RoutingRules:
         own_limit_s = options.own_limit_s(entry.timeout)
         if is_first := not hasattr(entry, "tries_until"):
             entry.tries_until = now + (0 if is_housekeeping(entry.call) else min(outage.wait_s(options), own_limit_s))
-        # Even if patience has run out, a call must not fail just because the slot map was stale.
+        # A call must not fail just because the slot map was stale. So for a while after its retry time has run out, it
+        # may still follow a MOVED reply or wait for a new map, unless the caller set a custom timeout.
         may_follow = now < entry.tries_until + (options.connect_s + options.call_timeout) * (
             own_limit_s == float("inf")
         )

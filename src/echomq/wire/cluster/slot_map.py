@@ -100,8 +100,8 @@ class SlotMap:
         node = self._members.get((host, int(port)))
         if node is None:
             self.refresh_soon()
-            # MOVED gives neither the host name that TLS needs, nor the address of a node that announces none. Only the
-            # full map has those, so wait for the refresh.
+            # Leave the hash slot with its old node until the map is refreshed, if the MOVED reply is not enough to
+            # connect. It lacks the host name that TLS needs, and has no address for a node that announces none.
             if self._uses_hostnames or (host == "?" and self._members):
                 return int(slot)
         self.owners[int(slot)] = node or self._node_at(host, int(port), sender)
@@ -195,9 +195,9 @@ class SlotMap:
                 "the server with cluster-enabled no"
             )
         first, *others = {slot_range.primary.id for slot_range in ranges}
-        # If there is only one primary, keep using the URL's address, which may be a Unix socket or a forwarded port,
-        # until it replies MOVED. Once the announced address has worked, keep that one, because the URL's may lead to a
-        # replica next time.
+        # If the cluster has only one primary, keep reaching it at the URL's address, which may be a Unix socket or a
+        # forwarded port, until that address replies MOVED. But once the address that the primary announces has worked,
+        # stay with it, because the URL's address may lead to a replica next time.
         is_sole = not others and node in self._seeds and own_id == first.encode()
         self._reached_as = (
             {first: node} if is_sole and self._as_announced(ranges[0].primary, node).never_reached else {}

@@ -91,7 +91,8 @@ class AsyncConnection(asyncio.Protocol):
         except OSError as error:
             raise ConnectError(f"cannot connect to {address}: {error.strerror or error}") from error
         except DisconnectedError as error:
-            # A server at its client limit closes the connection at once, and its error message may never reach us.
+            # Mention maxclients in the error. A server at its client limit closes the connection at once, and its own
+            # error message may never reach us.
             raise ConnectError(
                 f"cannot connect to {address}: it closed the connection ({self.ended}); it may be at its maxclients"
                 f"{tls_advice(self.target, options.tls)}"
@@ -306,7 +307,8 @@ async def _with_timeout(seconds: float, work: Coroutine[Any, Any, T]) -> T:
 async def _wait_or_cancel(futures: Sequence[asyncio.Future[Any]], seconds: float) -> None:
     """Wait for all futures, or raise `TimeoutError` once none has finished for `seconds`.
 
-    The time is counted in slices, so that a blocked event loop is not mistaken for a silent server.
+    The wait is split into short slices, and the slices are counted instead of the elapsed time. That way, a blocked
+    event loop is not mistaken for a server that does not answer.
     """
     pending, silent = set(futures), 0
     try:

@@ -180,7 +180,8 @@ class AsyncConnector:
     async def block(self, call: Call[T], *, seconds: float | None = None) -> T:
         """Run a blocking command as `execute` does. `call.decode` is called as soon as the reply arrives.
 
-        If the command ends by itself after `seconds`, the connection is dropped half a `call_timeout` after that.
+        `seconds` is the command's own timeout on the server, if it has one. If there is still no reply half a
+        `call_timeout` after that, the connection is dropped.
         """
         future = self.submit(call, timeout=None if seconds is None else seconds + self._options.call_timeout / 2)
         try:

@@ -203,7 +203,9 @@ class Reconnector:
     def _fail_overdue(self) -> None:
         """Fail overdue calls. Replies come in order, so one late reply means dropping the connection."""
         if self.connection is not None and self._unsent:
-            self.flush()  # after the loop was blocked, uvloop runs timers before the scheduled flush
+            # Send the waiting calls first. After the event loop was blocked, uvloop runs this timer before the flush
+            # that was scheduled for them.
+            self.flush()
         now = self._loop.time()
         if (connection := self.connection) is not None:
             self._extend_deadlines(now - connection.silent_s())
@@ -379,7 +381,8 @@ class Reconnector:
     async def _connect(self) -> AsyncConnection | None:
         """Return a new connection, or None if the server is a cluster and the calls were passed to its router."""
         if self._guard is None:
-            # The loop finalizes its async generators before it closes: the last chance to close the socket.
+            # Start an async generator whose cleanup closes the socket. An event loop finalizes its async generators
+            # just before it closes, which is the last chance to do so.
             self._guard = self._until_loop_ends()
             await anext(self._guard)
         options = replace(self._options, connect_timeout=self._reachability.connect_s(self._options))
@@ -423,7 +426,8 @@ class Reconnector:
             return self._source.prepare()
         if self._preparing is None:
             self._preparing = call_in_thread(self._loop, partial(prepared, self._source))
-            self._preparing.add_done_callback(ignore_outcome)  # the connector may be closed meanwhile
+            # Retrieve any exception, because nobody awaits the result if the connector is closed meanwhile.
+            self._preparing.add_done_callback(ignore_outcome)
         try:
             return await asyncio.shield(self._preparing)
         finally:

@@ -73,7 +73,8 @@ class _NodeReconnector(Reconnector):
         self._hand_back(self.node, refusals)
 
     def _wait_for_connection(self, entry: AsyncCall) -> float:
-        # Only the call's own timeout applies here, because each connection attempt has a separate timeout.
+        # While a call waits for a connection to a cluster's node, only a timeout that its caller set limits the wait.
+        # Each attempt to connect already has a separate timeout.
         entry.deadline = self._loop.time() + self._options.own_limit_s(entry.timeout)
         return entry.deadline
 

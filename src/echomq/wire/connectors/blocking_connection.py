@@ -135,7 +135,8 @@ class BlockingConnection:
     def send_directly(self, packed: bytes, seconds: float) -> tuple[int, bytes]:
         """Send a command on an idle connection. Return the number of bytes sent and the data read within `seconds`.
 
-        If the data is not the whole reply, call `resume_exchange`, which will hit any error that was ignored here.
+        Socket errors are ignored here. If the data is not the whole reply, the caller must call `resume_exchange`,
+        which runs into the same error and raises it.
         """
         sent, data = 0, b""
         try:
@@ -170,7 +171,9 @@ class BlockingConnection:
                     if pipeline.refused:
                         left -= self._store_refusals()
                         continue
-                if not left and not (pipeline.full and pipeline.sent):  # a WAIT may be pending after refused calls
+                # Keep reading even if every call has its result: after refused calls, the reply to a `WAIT` command may
+                # still be due.
+                if not left and not (pipeline.full and pipeline.sent):
                     return
                 if self._out:
                     self._send()
@@ -223,7 +226,9 @@ class BlockingConnection:
 
     def alive(self) -> bool:
         """Return whether an idle connection can still be used."""
-        if self._socket_class is not socket.socket:  # created before gevent's patching, so it would block greenlets
+        # A socket that was created before gevent patched the `socket` module would block all greenlets, so don't reuse
+        # it.
+        if self._socket_class is not socket.socket:
             return False
         try:
             if self._poll.poll(0):
@@ -270,7 +275,8 @@ class BlockingConnection:
         except _WOULD_BLOCK:
             return
         except (BrokenPipeError, ConnectionResetError):
-            # The server's last message (for example, that it has too many clients) may still be readable.
+            # Stop writing, but don't raise yet. The server has closed the connection, and its last message (for
+            # example, that it has too many clients) may still be readable.
             self._out = b""
             self._write_failed = True
             return

@@ -4,8 +4,8 @@ One thread at a time holds the connection lock. It also sends the calls that oth
 each of those gets its own result or error.
 
 No call is left in the backlog while the lock is free: a thread that releases the lock, or gives up waiting for it,
-wakes the owner of the last call in the backlog. That thread is certain to be waiting for this call, and not for one
-made by its own signal handler.
+wakes the thread that made the last call in the backlog. Only the last call's thread is certain to be waiting for that
+call. The thread of an earlier call may be waiting for another one, made by a signal handler that interrupted it.
 """
 
 from __future__ import annotations
@@ -337,7 +337,11 @@ class Connector:
                 raise _lock_timeout_error(seconds)
 
     def _should_keep_waiting(self, began: float, seconds: float | None) -> bool:
-        """Return whether to keep waiting for the lock after `seconds`, as its holder may be waiting out an outage."""
+        """Return whether a call should keep waiting for the connection lock after its timeout, `seconds`.
+
+        The thread that holds the lock may be waiting for a server that is down, which can take longer than that
+        timeout.
+        """
         options = self._options
         return (
             seconds == options.call_timeout
@@ -402,7 +406,9 @@ class Connector:
             try:
                 connection = self._ensure_connected()
             except EchoMQError as error:
-                if self._options.patience is not None:  # patience has run out for the other threads too
+                # With `patience`, also fail the calls that other threads have put in the backlog, because their time to
+                # wait for the server has run out too.
+                if self._options.patience is not None:
                     _fail(self._take_backlog(from_backlog), error)
                 raise
             if self._backlog:
@@ -671,7 +677,11 @@ def router_factory() -> Callable[[Target, ConnectorOptions], BlockingRouter]:
 
 @lru_cache(maxsize=1024)
 def _enqueue_template(queue: str, length: int, native: bool) -> tuple[bytes, bytes]:
-    """Return the constant parts of a packed `enqueue`: before and between the two copies of a `length`-byte id."""
+    """Return the bytes of an encoded `enqueue` command that are the same for every job in a queue.
+
+    The job's id, which has `length` bytes, appears twice in the command. The result is the bytes before the first copy
+    and the bytes between the two.
+    """
     k, blank = keys(queue), "0" * length
     first = (_ENQUEUE.native,) if native else ("EVALSHA", _ENQUEUE.sha)
     packed = pack_words((*first, 2, k.job_prefix + blank, k.pending, blank, b""))

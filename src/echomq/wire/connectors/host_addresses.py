@@ -19,7 +19,8 @@ async def resolve(target: Target) -> list[str]:
     with suppress(ValueError):
         return [str(ip_address(target.host))]  # an IP address needs no lookup, which would take a thread
     found = await asyncio.get_running_loop().getaddrinfo(target.host, target.port, type=socket.SOCK_STREAM)
-    # Unlike the first item of a socket address, this text includes the scope of a link-local address.
+    # Format each address with `getnameinfo`. Unlike the first item of the socket address, its result includes the scope
+    # of a link-local address.
     ips = (socket.getnameinfo(info[4], socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)[0] for info in found)
     return sorted(dict.fromkeys(ips), key=lambda ip: (ip, target.port) in _failed)
 

@@ -26,7 +26,8 @@ def not_started(folder: Folder, binary: str, failure: Failure) -> str:
     text = str(failure)
     message = f"embedded server: the server in {folder.home} did not start: {text}"
     damaged = _DAMAGED_LOG.search(text)
-    # Don't suggest repairing a base file. It is an RDB dump, which the repair tool would empty.
+    # Suggest repairing a damaged append-only file, unless it is the base file. That one is an RDB dump, which the
+    # repair tool would empty.
     if damaged and ".base." not in damaged[1]:
         name = Path(damaged[1].rstrip(".")).name
         file = next(iter(sorted(folder.data.glob(f"*/{name}"))), folder.data)

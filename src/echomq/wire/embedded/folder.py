@@ -23,7 +23,7 @@ SOCKET_LIMIT = system.SOCKET_PATH_BYTES
 SHORT_ROOT = "/tmp"  # noqa: S108 - not $TMPDIR: every user of a folder must find the same socket
 PROJECT_FILE = "pyproject.toml"
 _UNUSED_BYTES = 1 << 16
-"""A data file larger than this is assumed to contain jobs, and is not read."""
+"""When checking whether a folder was ever used, a data file larger than this counts as used without being read."""
 
 logger = logging.getLogger("echomq")
 _logged_folders: set[Path] = set()

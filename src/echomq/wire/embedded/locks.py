@@ -28,7 +28,7 @@ class _Hold:
     holders: set[object] = field(default_factory=set[object])
 
 
-_guard = threading.RLock()  # held only briefly, because a fork waits for it
+_guard = threading.RLock()  # protects the collections below; hold it only briefly, because a fork waits for it
 _open: set[int] = set()
 _opened_by: dict[int, int] = {}  # the thread that opened each lock file, set before locking
 _holds: dict[Path, _Hold] = {}
@@ -87,10 +87,11 @@ def try_start_lock(folder: Folder) -> int | None:
 
 
 def share_start_lock(folder: Folder) -> int | None:
-    """Return a duplicate descriptor of the start lock, if this thread was interrupted while using it, or else None.
+    """Return a duplicate of this thread's descriptor of the start lock, or None if it has none or cannot lock it.
 
-    A signal handler or finalizer cannot wait for the code that it interrupted to take the lock or pass it on. So both
-    launch a supervisor with the same open file, and the second supervisor exits.
+    This is for a signal handler or finalizer that has interrupted its own thread while that was starting the server. It
+    cannot wait for the interrupted code to take the lock or pass it on. So both launch a supervisor with the same open
+    lock file, and the second supervisor exits.
     """
     with _guard:
         for fd, thread in _opened_by.copy().items():
@@ -116,8 +117,8 @@ def close(fd: int) -> None:
 def tracked_pipe() -> tuple[int, int]:
     """Create a pipe whose write end is closed in forked children, so that they cannot delay its EOF."""
     with _guard:
-        # Create both ends before moving either above 2. Otherwise the second could reuse the descriptor that the first
-        # freed.
+        # Create both ends of the pipe before moving either to a descriptor above 2. Otherwise the second end could
+        # reuse the standard stream's descriptor that moving the first end freed.
         reader, writer = map(_above_stdio, os.pipe())
         _open.add(writer)
         return reader, writer
@@ -125,7 +126,10 @@ def tracked_pipe() -> tuple[int, int]:
 
 @contextmanager
 def passing_on(*fds: int) -> Generator[None, None, None]:
-    """Keep `fds` open in a child that this thread starts. gevent's `Popen` runs the fork hooks, unlike Python's."""
+    """Keep `fds` open in a child process that is started within this block.
+
+    This module's fork hook would otherwise close them under gevent, whose `Popen` runs fork hooks, unlike Python's.
+    """
     with _guard:
         _open.difference_update(fds)
         try:
@@ -196,9 +200,10 @@ on_fork(_Hold, _in_child)
 
 
 def _above_stdio(fd: int) -> int:
-    """Move `fd` above 2 if needed and return it.
+    """Return `fd`, first moving it to a descriptor above 2 if it is that of stdin, stdout or stderr.
 
-    A new file takes the number of a closed standard stream, and a subprocess would overwrite it with its own stream.
+    If the program has closed a standard stream, a newly opened file gets that stream's descriptor. A subprocess would
+    then replace the file with its own stream.
     """
     if fd > 2:
         return fd

@@ -365,8 +365,9 @@ class ServerSupervisor:
         try:
             os.setsid()  # a terminal's Ctrl-C reaches only the supervisor
             if prctl is None:
-                # Start a shell that kills the server when we exit and its stdin closes. The shell is in the server's
-                # process group, so the server's pid cannot be reused meanwhile.
+                # Start a shell that kills the server when the supervisor exits, which closes the shell's stdin. The
+                # shell is in the server's process group, so the server's pid cannot be reused while the shell is
+                # waiting.
                 watcher = ["sh", "-c", f"read _; kill {os.getpid()} 2>/dev/null"]
                 os.posix_spawn("/bin/sh", watcher, {}, file_actions=[(os.POSIX_SPAWN_DUP2, lifeline, 0)])
             os.umask(0o077)
@@ -404,7 +405,10 @@ class ServerSupervisor:
                 self._stop_if_idle(self._idle_s)
 
     def _check_socket(self) -> bool:
-        """Return False if the socket has gone missing. The server creates it before loading its data."""
+        """Return False if the server's socket file was removed, or has not appeared in time.
+
+        Loading a lot of data does not delay the socket, because the server creates the socket first.
+        """
         if os.path.lexists(self._socket):
             self._bound = True
             return True
@@ -466,7 +470,7 @@ def main(arguments: list[str]) -> None:
     home, socket, binary, start_fd, report_fd, idle_s, durable, module = arguments
     if os.lseek(int(start_fd), 1, os.SEEK_CUR) > 1:
         # Exit, because another supervisor was given the same start lock (see `locks.share_start_lock`). Each supervisor
-        # advances the lock's shared file offset, which therefore counts them.
+        # advances the lock file's shared offset by one, so an offset above 1 means that this one is not the first.
         return
     for fd in (int(start_fd), int(report_fd)):
         os.set_inheritable(fd, False)

@@ -248,7 +248,10 @@ def _python() -> str:
 
 
 def _make_durable(folder: Folder) -> None:
-    """Switch to an fsync per write, since another user may have started the server with one per second."""
+    """Make the running server fsync after every write.
+
+    Another process may have started the server with the default of one fsync per second.
+    """
     answer: object
     try:
         answer = probe.ask(folder.socket, "CONFIG", "SET", "appendfsync", "always", timeout_s=10.0)
