@@ -23,7 +23,7 @@ _locks: Final[dict[int, threading.RLock]] = {}
 Each process needs a new lock, because an inherited one may be held by a thread that does not exist in the child.
 """
 _notifying_pid = 0
-"""The pid of the process that is calling the listeners."""
+"""The pid of the process that is currently calling the `on_fork` listeners, or 0. This prevents reentry."""
 _listeners: Final[WeakKeyDictionary[object, Callable[..., None]]] = WeakKeyDictionary()
 
 

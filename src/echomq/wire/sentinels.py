@@ -287,7 +287,10 @@ class PrimaryFinder:
         return report
 
     def follow(self, connection: Follower) -> None:
-        """Drop `connection` as soon as its server is not the primary, which may be immediately."""
+        """Register `connection` to be dropped when the Sentinels choose another primary.
+
+        If its server is already known not to be the primary, it is dropped immediately.
+        """
         with self._lock:
             if self._known is None or self._known.place == (connection.target.host, connection.target.port):
                 self._followers.add(connection)

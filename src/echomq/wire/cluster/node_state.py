@@ -1,4 +1,7 @@
-"""A process's state about one node of a cluster. `patience` is counted separately for each node."""
+"""What a process knows about one node of a cluster, such as whether it is down.
+
+Outages are tracked per node, so the `patience` option (how long to wait for a server) applies to each node separately.
+"""
 
 from __future__ import annotations
 

@@ -112,7 +112,10 @@ class Reconnector:
         into: asyncio.Future[T] | None = None,
         scheduled: bool = True,
     ) -> asyncio.Future[T]:
-        """Queue `call` for the next round trip and return its future. Unless `scheduled`, the caller must flush."""
+        """Queue `call` for the next round trip and return its future.
+
+        With `scheduled=False`, no flush is scheduled for the call, so the caller must call `flush`.
+        """
         connection, unsent, loop = self.connection, self._unsent, self._loop
         native = connection is not None and call.script in connection.pipeline.native
         packed = pack(call, native=native)
