@@ -26,7 +26,8 @@ _FRAME_LINE: Final = re.compile(r'([ |]+)File ".*", line ')
 _HEADING: Final = "(most recent call last):\n"
 _CUT: Final = "\n... the middle is left out ...\n"
 
-# The built-in descriptors, which bypass any property that a subclass defines.
+# The built-in descriptors of these attributes. Reading through them is safe even if a user's exception class overrides
+# the attribute with a property.
 _TRACEBACK: Final[Any] = BaseException.__dict__["__traceback__"]
 _QUALNAME: Final[Any] = type.__dict__["__qualname__"]
 

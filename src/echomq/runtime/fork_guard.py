@@ -42,7 +42,10 @@ def end_if_forked(noted: int) -> None:
 
 
 def end_copy() -> NoReturn:
-    """Exit with code 1 and one line on stderr. Buffers are not flushed, because they belong to the worker."""
+    """End a process that a job has forked, with exit code 1 and one line on stderr.
+
+    Output buffers are not flushed, because their contents were copied from the worker.
+    """
     message = f"echomq: process {os.getpid()}, which a job has forked, came back from the job: it ends"
     with suppress(OSError):
         os.write(2, f"{message}\n".encode())
@@ -65,9 +68,10 @@ def _after_fork_in_child() -> None:
 
 
 def _replace_epoll(loop: asyncio.AbstractEventLoop) -> None:
-    """Give a forked uvloop a separate epoll that reports no events, because it polls once more before it exits.
+    """In a forked child, replace uvloop's epoll instance with a new one that reports no events.
 
-    On the shared epoll the child would consume the worker's wake-up, and no thread could wake the worker's loop again.
+    The child's loop polls once more before it exits. On the epoll instance that it shares with the worker, that would
+    consume the worker's wake-up event, and no thread could wake the worker's loop again.
     """
     get_epoll_fd: Callable[[], int] | None = getattr(loop, "_get_backend_id", None)
     if not hasattr(select, "epoll") or get_epoll_fd is None:

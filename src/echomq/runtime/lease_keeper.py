@@ -33,7 +33,10 @@ YOUNG_S: Final = 0.1
 """A job younger than this gets no `:lock` key until the next check. Most jobs finish by then and never need one."""
 
 _MAX_RETRY_MS: Final = 250
-"""The longest pause after a failed renewal. It is short, because other workers wait only briefly after an outage."""
+"""The longest pause before a failed lease renewal is retried.
+
+It is short because, after an outage, other workers wait only briefly before they recover jobs with expired leases.
+"""
 
 _MIN_NODE_WAIT_S: Final = 0.25
 _IDLE_S: Final = 3_600.0
@@ -107,7 +110,8 @@ class LeaseKeeper:
         Also set the `:lock` key, which marks a job as running, for recently claimed jobs that are still active.
         """
         with self._changed:
-            # For each consumer, the latest claim time to include; None includes all of its jobs.
+            # Which jobs to renew for each consumer: all of them if the value is None, or else only those that were
+            # claimed by that time and have no `:lock` key yet.
             wanted: dict[ActiveJobs, float | None] = {}
             if now is not None:
                 wanted = {active_jobs: now - YOUNG_S for active_jobs, due in self._markers_due.items() if due <= now}
@@ -219,13 +223,19 @@ class LeaseKeeper:
 
 
 def _next_renewal(active_jobs: ActiveJobs, now: float) -> float:
-    """Return the next renewal time, within half a lease. Idle queues share a time, so the thread wakes only once."""
+    """Return when to renew a consumer's leases next, which is within half a lease.
+
+    For consumers without active jobs, the time is aligned to a common grid, so that the thread wakes once for all.
+    """
     half_s = active_jobs.lease_ms / 2_000
     return now + half_s - (0.0 if active_jobs.active else now % half_s)
 
 
 def _has_work(active_jobs: ActiveJobs, claimed_by: float | None) -> bool:
-    """Return whether any lease may need extending. If not, the event loop is not pinged."""
+    """Return whether a consumer has any lease that may need extending.
+
+    If it has none, the keeper can skip checking that the consumer's event loop is responsive.
+    """
     if claimed_by is None:
         return bool(active_jobs.active)
     since = active_jobs.unmarked_since()

@@ -93,22 +93,25 @@ class Waiting(Later):
 class OutsideHours(Later):
     """The job has not run, and waits for its allowed hours, which begin at `at_ms`, in about `delay_ms`.
 
-    `hours` describes them in words. Jobs that wait for the same instant keep their order, which equal delays would not
-    ensure.
+    `hours` describes the allowed hours in words. The job is scheduled for the exact time `at_ms`, not after a delay, so
+    that jobs which wait for the same time keep their order.
     """
 
     hours: str = ""
     at_ms: int = 0
     has_started: bool = False
-    """Whether the job's batch was split into several calls, and the hours ended after the first call had started.
+    """Whether the job has already been passed to its batch function. If not, it doesn't count against the rate limit.
 
-    If not, the job doesn't count against the rate limit.
+    It is True when a failed batch is split and retried, and the allowed hours end before the retry.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class NotForwarded(Later):
-    """The job is a callback that its own queue doesn't accept right now. It doesn't use this queue's rate limit."""
+    """The job is a callback that must be forwarded to another queue, but that queue doesn't accept it right now.
+
+    It is tried again later, and doesn't count against this queue's rate limit.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,9 +132,9 @@ class Bury(Outcome):
 
 @dataclass(frozen=True, slots=True)
 class Mismatched(Bury):
-    """A job process cannot call the function with these arguments.
+    """The job's arguments don't fit its function, as found in a job process.
 
-    Its worker may still leave the job to other workers.
+    The worker may then postpone the job instead of letting it die, in case a worker with other code can run it.
     """
 
 

@@ -68,7 +68,8 @@ class ThreadPool:
             self._request_delivery()
 
     def _wake(self) -> None:
-        # One pending wake-up is enough: the thread clears the flag before it checks for work.
+        # Don't queue a second wake-up while one is pending. The woken thread clears `_waking` before it checks for
+        # work, so it will see this work too.
         if not self._waking:
             self._waking = True
             self._wakes.put(True)
@@ -117,7 +118,8 @@ class ThreadPool:
             return False
         if self._work:
             self._wake()
-        # Deliver results in one batch once all functions have started, unless some functions must wait for a thread.
+        # Have the loop collect the results so far, but only once no function is queued, so that they go in one batch.
+        # If there are more functions than threads, don't wait for that, since it could take long.
         if (not self._work or self._busy > self._threads) and not self._request_delivery():
             return False
         forks = fork_guard.forks
@@ -131,7 +133,8 @@ class ThreadPool:
 
     def _request_delivery(self) -> bool:
         """Ask the loop to collect the results. Return False if it is closed."""
-        # One pending call is enough: the loop clears the flag before it collects.
+        # Don't schedule a second delivery while one is pending. The loop clears `_delivery_pending` before it collects
+        # the results, so none is missed.
         if self._results and not self._delivery_pending:
             self._delivery_pending = True
             try:

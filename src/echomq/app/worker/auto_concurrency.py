@@ -32,13 +32,16 @@ _LOOP_DELAY_S: Final = 0.01
 _MIN_JOBS: Final = 30
 _MAX_ERROR: Final = 0.08
 _MIN_RUNS: Final = 20
-"""The usual time of a rarely run function is averaged over this many runs, regardless of the number of slots."""
+"""The minimum number of runs over which a function's usual run time is averaged.
+
+A rarely run function keeps adding runs to its average until it has this many, even after slots have been added.
+"""
 _SHORTEST_S: Final = 0.001
 """Added to every run time, so that differences of microseconds don't count."""
 
 _MIN_PERIOD_S: Final = 32
 _PERIOD_FACTOR: Final = 80
-"""The usual run times stay valid for at least this many times as long as it took to measure them."""
+"""The minimum period between measurements of the usual run times, as a multiple of how long a measurement took."""
 _IDLE_S: Final = 10.0
 
 _TOLERATED_FAILURES: Final = 6
@@ -91,7 +94,10 @@ class _Sample:
 
     @property
     def is_conclusive(self) -> bool:
-        """Whether the slowdown's standard error is small, either absolutely or relative to a large slowdown."""
+        """Whether the sample is large and consistent enough to base a change in the number of slots on it.
+
+        The standard error of its slowdown must be small, either in absolute terms or compared with the slowdown itself.
+        """
         return self.jobs >= _MIN_JOBS and sqrt(self.squares) <= max(_MAX_ERROR * self.weight, self.log_slowdown / 4)
 
 
@@ -156,7 +162,7 @@ class AutoConcurrency:
             self._usual_until = None
             self._resize(self._least, reading)
         elif reading.now - sample.start.now <= 2 * reading.median_age_s:
-            pass  # the jobs that occupy most of the slots haven't ended yet
+            pass  # too early to judge: the jobs that occupy most of the slots haven't ended yet
         elif not sample.is_settled:
             self._sample = _Sample(reading, is_settled=True)
         elif sample.is_conclusive:
@@ -172,11 +178,17 @@ class AutoConcurrency:
             self._usual_failures += (failed - self._usual_failures) / self._usual_ended
 
     def _fails_too_often(self) -> bool:
-        """Whether failures exceed a threshold that grows with the usual failure rate, to allow for chance streaks."""
+        """Whether jobs have been failing noticeably more often since slots were added.
+
+        The threshold grows with the usual failure rate, so that a chance streak of failures doesn't reach it.
+        """
         return self._excess_failures > _TOLERATED_FAILURES + 100 * self._usual_failures
 
     def _back_off(self, reading: Reading) -> None:
-        """Return to the previous number of slots and keep that as the upper limit, for longer each time it happens."""
+        """Remove slots because too many jobs are failing, and don't add them again for a while.
+
+        The worker returns to its previous number of slots, or fewer. The pause gets longer each time this happens.
+        """
         if reading.now >= self._holds_until:
             self._holds_until, self._hold_s = reading.now + self._hold_s, min(2 * self._hold_s, _LONGEST_HOLD_S)
         self._resize(min(self._previous_slots, self.slots * 9 // 10), reading)

@@ -40,7 +40,8 @@ def _own_cgroups() -> Iterator[tuple[Path, tuple[str, ...]]]:
         mount, _, system = line.partition(" - ")
         if (kind := system.partition(" ")[0]) in paths:
             root, point = map(_unescaped, mount.split(" ")[3:5])
-            # A container often mounts only its own subtree of the cgroups, which may not contain the listed path.
+            # A container often mounts only its own part of the cgroup tree. If the process's cgroup path is not inside
+            # the mounted part, use the mount point itself.
             inside = paths[kind].relative_to(root) if paths[kind].is_relative_to(root) else PurePosixPath()
             for cgroup in (inside, *inside.parents):
                 yield Path(point, cgroup), _QUOTA_FILES[kind]

@@ -38,7 +38,10 @@ def line_imported_by_child() -> str | None:
 
 
 def unguarded_line(address: Address) -> str | None:
-    """Return the module-level line that led to this call, if a child that loads `address` is sure to run it too."""
+    """Return the module-level line that is starting this worker, if the worker's child processes would run it too.
+
+    That is the case if the line runs unconditionally, in a module that a child imports when it loads `address`.
+    """
     imported = (address.target.partition(":")[0], *address.modules)
     frames = _stack()
     for frame in frames:

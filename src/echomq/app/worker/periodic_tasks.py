@@ -16,10 +16,10 @@ INTERVAL_S = 5.0
 
 @asynccontextmanager
 async def running(functions: Sequence[Callable[[], Any]], *, burst: bool) -> AsyncGenerator[None]:
-    """Call each function on entry and then every few seconds. Plain functions run in threads. None may raise.
+    """Call each function on entering the block, and then every few seconds. The functions must not raise.
 
-    Entering the block waits for the first calls. Except in a burst, it waits for at most one interval, so that a
-    function that hangs doesn't keep jobs from running.
+    Plain functions run in threads. Entering the block waits for the first calls to finish. Unless the worker is in
+    burst mode, that wait is limited to one interval, so that a function that hangs doesn't keep jobs from running.
     """
     if not functions:
         yield

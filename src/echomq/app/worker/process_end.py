@@ -41,7 +41,11 @@ class ProcessEnd:
         self._now = threading.Lock()
 
     def hold(self, held: HeldJobs, queue: str, active: ActiveJob, *, is_running: bool) -> bool:
-        """Keep a job in `held` until the process exits if its code may still be running. Return whether it is kept."""
+        """Add a job to `held` if its code may still be running, and return whether it was added.
+
+        A held job is handed back to its queue only when the process exits, so that it never runs in two workers at
+        once.
+        """
         if not (is_running or _is_an_executor_busy()):
             return False
         log.info("job %s may still be running, so it is handed back when this process ends", active.job.id)
@@ -57,7 +61,10 @@ class ProcessEnd:
         self.now()
 
     def restart_despite_hooks(self) -> None:
-        """Proceed with a restart that a shutdown hook is blocking, perhaps on a resource that a stuck thread holds."""
+        """If a restart is due but a shutdown hook has not finished, restart the process anyway.
+
+        The hook may be waiting for a resource that a stuck thread holds.
+        """
         if self._restart() is not None and not self._in_order.locked():
             log.warning("the grace period is over: %s is cut short", self._describe_unfinished())
             self.in_order()

@@ -121,9 +121,10 @@ class ProcessOwner:
         self._was_cut_short = True
 
     def hold(self, held: HeldJobs, queue: str, active: ActiveJob, is_running: bool) -> bool:
-        """Keep a job that outlasted the grace period in `held` until the process ends, if the job may still be running.
+        """Add a job that outlasted the grace period to `held` if it may still be running. Return whether it was added.
 
-        Return whether the job is kept. It never is if the worker may not end its process.
+        A held job is handed back to its queue only when the process exits. So no job is held if the worker is not
+        allowed to end its process.
         """
         self.note_cut_short()
         is_running = is_running or (queue in self._host.batches.capacities and self._host.batches.is_calling)

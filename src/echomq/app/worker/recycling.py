@@ -39,8 +39,8 @@ def check_max_rss(max_rss: int) -> None:
 async def limit_reached(budget: SharedConcurrency, max_rss: int | None, stuck: Callable[[], bool]) -> str:
     """Wait until the worker has claimed `max_jobs`, exceeds `max_rss` bytes or is `stuck`, and return the reason.
 
-    `stuck()` must be true at two consecutive checks, because a function that polls `cancelled` needs a moment to
-    return.
+    `stuck()` must be true at two consecutive checks, because a timed-out function that polls `cancelled` needs a moment
+    to notice and return.
     """
     was_stuck = False
     spent = asyncio.ensure_future(budget.spent.reach(1))

@@ -1,4 +1,6 @@
-"""The schedules that an app declares, and the stored schedule that each of them continues.
+"""The schedules that an app declares in code, and how they are matched to the schedules stored on the server.
+
+A declaration whose queue or name has changed *continues* the stored schedule: it inherits its next run and history.
 
 To find out which live workers declare a schedule, see `schedule_declarers.py`.
 """
@@ -79,12 +81,12 @@ class Declaration:
         return is_successor or stored.place == self.formerly
 
     def succeeds(self, stored: StoredSchedule) -> bool:
-        """Whether this declaration continues `stored`, according to its `formerly` or the job's `aliases`."""
+        """Whether this declaration is the successor of `stored`, as stated by `formerly` or by the job's `aliases`."""
         is_renamed = job_in(stored) in self._aliases and self.has_job_of(stored)
         return is_renamed or stored.place == self.formerly
 
     def precedes(self, stored: StoredSchedule) -> bool:
-        """Whether `stored` continues this declaration, according to the code that declared `stored`."""
+        """Whether `stored` is the successor of this declaration, as stated by its own `formerly` or `aliases`."""
         is_renamed = job_in(stored) != self.job.name and self.job.name in stored.text("aliases").split("\n")
         return stored.json("formerly", SchedulePlace) == self.place or (is_renamed and self.has_job_of(stored))
 
@@ -101,9 +103,10 @@ class Declaration:
         return (theirs, stored.text("lane")) == (self._arguments_in(self.definition.template), self.definition.lane)
 
     def fit(self, stored: StoredSchedule) -> tuple[bool, ...] | None:
-        """Return flags for how well `stored` matches this declaration, most significant first.
+        """Rate how likely it is that `stored` is an earlier version of this declared schedule.
 
-        Return None if this declaration cannot continue `stored`.
+        Return a tuple of flags, most significant first, so that a better match compares greater. Return None if
+        `stored` cannot be an earlier version.
         """
         if self.is_separate or (definition := stored.record.definition) is None:
             return None
@@ -140,9 +143,9 @@ class Declaration:
 
 
 def predecessors(new: Sequence[Declaration], old: Collection[StoredSchedule]) -> dict[SchedulePlace, StoredSchedule]:
-    """Return the stored schedule that each new declaration continues.
+    """Match each new declaration to the stored schedule that is its earlier version, if there is one.
 
-    The best matches are assigned first. A declaration that matches several schedules equally well continues none.
+    The best matches are assigned first. A declaration that matches several schedules equally well gets no predecessor.
     """
     fits: list[tuple[tuple[bool, ...], SchedulePlace, StoredSchedule]]
     fits = [(fit, decl.place, stored) for decl in new for stored in old if (fit := decl.fit(stored))]

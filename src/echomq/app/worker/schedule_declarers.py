@@ -39,8 +39,8 @@ class Declarer(msgspec.Struct, frozen=True):
 def live_workers(queue: str, *, starting: bool = False) -> Plan[list[Declarer]]:
     """Return a queue's live workers. A killed worker counts as live for 30 seconds, unless it ran on this host.
 
-    Containers can share a host name without seeing each other's processes. So unless `starting` is set, a missing
-    process counts only if the worker has also been silent for a while.
+    A worker on this host counts as dead if its process doesn't exist. But containers can share a host name without
+    seeing each other's processes, so unless `starting` is set, the worker's heartbeat must also be late.
     """
     found: list[Declarer] = []
     here = socket.gethostname()
@@ -56,7 +56,8 @@ def live_workers(queue: str, *, starting: bool = False) -> Plan[list[Declarer]]:
 def declarers_of(place: SchedulePlace, *, starting: bool = False) -> Plan[list[Declarer]]:
     """Return the live workers that declare a schedule.
 
-    Read the schedule's record before calling this, because a worker sends its heartbeat before it registers schedules.
+    Read the stored schedule before calling this. A worker sends its heartbeat before it registers its schedules, so in
+    this order the worker that wrote the schedule is never missed.
     """
     found = yield from live_workers(place.queue, starting=starting)
     return [worker for worker in found if worker.schedules is None or place.name in worker.schedules]

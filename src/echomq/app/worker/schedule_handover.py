@@ -49,11 +49,14 @@ from echomq.protocol.verbs.cron import NEVER
 log: Final = logging.getLogger("echomq.worker")
 
 _LONGEST_DEPLOY_MS: Final = 900_000
-"""The longest that a rolling deploy is assumed to take. After that, the two schedules are treated as separate."""
-_WAIT_EXPIRES_MS: Final = 60_000
-"""If no worker has refreshed a schedule's `waiting` field for this long, its wait to take over starts again.
+"""The longest that a rolling deploy is assumed to take.
 
-The deploy was probably rolled back in the meantime.
+A moved schedule waits this long for the workers that declare its old version to stop. Then it starts anyway.
+"""
+_WAIT_EXPIRES_MS: Final = 60_000
+"""How long a schedule's wait to take over from another version stays valid if no worker refreshes it.
+
+If the `waiting` field is older than this, the deploy was probably rolled back, so the wait starts again from zero.
 """
 _MAX_LINKED: Final = 32
 _TIMING_FIELDS: Final = (
@@ -93,7 +96,10 @@ _HISTORY_FIELDS: Final = (
 
 
 def link_to_old(decl: Declaration, own: StoredSchedule | None, old: StoredSchedule) -> Call[bool]:
-    """Link a declared schedule to `old` as its next version. If it is not stored yet, create it inactive."""
+    """Record on the server that a declared schedule is the next version of the stored schedule `old`.
+
+    If the declared schedule is not stored yet (`own` is None), create it in the inactive state.
+    """
     links = linked([old.place], own) | {"rota": old.text("rota")}
     if own is not None:
         return update(own, links)
@@ -108,7 +114,9 @@ def _new_rota() -> dict[str, str]:
 
 
 class Handover:
-    """Takes the next handover step for the declaration `decl`, whose stored record is `own`.
+    """Takes the next step in handing a schedule over between its old and its new queue or name.
+
+    `decl` is the schedule as this worker's code declares it, and `own` is the same schedule as stored on the server.
 
     `declared` holds the queue and name of every schedule that this worker's code declares. `starting` is true for the
     worker's first check.
@@ -125,7 +133,10 @@ class Handover:
         self.took_over_from: SchedulePlace | None = None
 
     def step(self) -> Plan[bool]:
-        """Decide whether the schedule is active, and store that. Return True if the caller must read it again."""
+        """Decide whether this version of the schedule should be the one that runs, and store the decision.
+
+        Return True if the stored schedule may have changed, so that the caller must read it again.
+        """
         own = self._own
         if (yield from convert(own, ())):
             return True
@@ -138,7 +149,8 @@ class Handover:
             if (yield from convert(other, ())) or (yield from self._reconcile(other)):
                 return True
         if not own.rests:
-            # Two versions are active: an older EchoMQ registered the other, or both started at the same time.
+            # If this schedule is active while another version is running, deactivate this one. That happens if an older
+            # EchoMQ registered the other version, or if both started at the same time.
             if self._running:
                 yield update(own, own.rest.fields(own.owner), NEVER)
             return bool(self._running)
@@ -148,9 +160,9 @@ class Handover:
         return True
 
     def _reconcile(self, other: StoredSchedule) -> Plan[bool]:
-        """Decide whether `other` is a version of this schedule or separate, and stop it if no worker declares it.
+        """Decide whether the linked schedule `other` is another version of this schedule or a separate schedule.
 
-        Return True if that needed a write.
+        Also deactivate `other` if no live worker declares it. Return True if either step needed a write.
         """
         decl, own, we_declare = self._decl, self._own, other.place in self._declared
         declarers = yield from declarers_of(other.place, starting=self._starting)
@@ -162,7 +174,8 @@ class Handover:
                 log.info("the schedule %s is separate from %s", own.place, other.place)
             return True
         self._versions += [other] * is_version
-        # If `other` is a version that no worker declares and this schedule rests, `_take_over` will deactivate it.
+        # Leave `other` alone if it is already inactive, or if this worker's code declares it. Also leave it if this
+        # schedule is about to take over from it, because `_take_over` deactivates it then.
         if other.rests or we_declare or (is_version and own.rests and not declarers):
             return False
         if declarers:
@@ -172,7 +185,10 @@ class Handover:
         return not declarers
 
     def _read_linked(self) -> Plan[list[StoredSchedule]]:
-        """Read the active linked schedules. If this schedule is inactive, read all linked schedules, transitively."""
+        """Read the schedules that this one has moved from or to.
+
+        If this schedule is active, return only the active ones. Otherwise return them all, and follow their links too.
+        """
         decl, own = self._decl, self._own
         stated = filter(None, [decl.formerly, *decl.alias_places])
         places = list(dict.fromkeys([own.place, *stated, *own.links, *replaced_by(own)]))
@@ -184,8 +200,8 @@ class Handover:
                 other = yield read(place)
             if other is None or other.record.definition is None or (other.rests and not own.rests):
                 continue
-            # If the former schedule was created with `register()`, it has no owner. Give it one, which it needs before
-            # it can be deactivated.
+            # If the schedule named in `formerly` was created with `register()`, it has no owning package. Give it this
+            # declaration's owner, because only a schedule with an owner can be deactivated.
             if not other.owner and place == decl.formerly:
                 adopted = replace(other.record.definition, owner=decl.owner)
                 yield from register(ScheduleStore(place.queue), place.name, adopted, Timing(adopted))
@@ -218,8 +234,8 @@ class Handover:
     def _wait_is_over(self) -> Plan[bool]:
         """Record that this schedule is waiting for another active version, and return whether the wait is over.
 
-        If the active version names this schedule as its predecessor, this worker has the old code, and the wait has no
-        limit.
+        The wait normally ends after `_LONGEST_DEPLOY_MS`. It has no limit if the active version names this schedule as
+        its predecessor, because this worker then has the old code.
         """
         decl, now_ms, running = self._decl, self._own.now_ms, self._running
         has_limit = not any(decl.precedes(other) and not decl.succeeds(other) for other in running)
@@ -238,10 +254,10 @@ class Handover:
         return False
 
     def _deactivate(self, other: StoredSchedule) -> Call[bool]:
-        """Deactivate a linked schedule.
+        """Deactivate another version of this schedule, or a schedule that is otherwise linked to it.
 
-        If it is already inactive, still change its stamp. The write of a worker that is about to activate it then
-        fails, so two versions never start at once.
+        If `other` is already inactive, write to it anyway to change its stamp. If another worker is about to activate
+        it, that worker's conditional write then fails, so two versions never start at once.
         """
         fields = {"fence": other.record.stamp} if other.rests else other.rest.fields(other.owner)
         return update(other, linked([self._own.place], other) | fields, NEVER)
@@ -249,8 +265,8 @@ class Handover:
     def _take_over(self) -> Plan[None]:
         """Activate this schedule, continuing from the state of the version that ran last.
 
-        The other versions are deactivated first. If a version is still declared after the whole wait, and this schedule
-        does not name it as its predecessor, that version keeps running as a separate schedule.
+        The other versions are deactivated first. The exception is a version that a live worker still declares when the
+        wait has run out: it keeps running as a separate schedule, unless this schedule names it as its predecessor.
         """
         decl, own, versions = self._decl, self._own, self._versions
         separate = [other for other in self._running if not decl.succeeds(other)]
@@ -291,12 +307,13 @@ class Handover:
         }
         limit = decl.definition.max_runs
         is_used_up = last is not own and limit is not None and history.runs >= limit
-        # The old version has used up `max_runs`. Count from zero, unless the limit and the arguments are the same.
+        # If the old version has already reached the declared `max_runs`, this schedule would never run. So reset the
+        # run count, unless the limit and the arguments are unchanged.
         if is_used_up and not (limit == times.max_runs and decl.has_call_of(last)):
             fields["runs"] = ""
         is_paused = history.paused or (own.record.history.paused and not own.rest.paused)
         due_ms = rest.next_ms
-        if rest.waits_for:  # the awaited job may have ended while the schedule was inactive
+        if rest.waits_for:  # the run that the schedule waits for may have ended while it was inactive
             due_ms = own.now_ms
         elif rest.paused:  # the schedule may have been resumed since it was deactivated
             due_ms = int(rest.slot_ms) if rest.slot_ms.isdecimal() else history.ended_ms

@@ -1,7 +1,7 @@
 """Makes `overlap` and `after_end` account for a run that a moved schedule left in its old queue (protocol §9).
 
-A script cannot read another queue. So the schedule's record names the job, and workers regularly confirm that the job
-is unfinished until it ends.
+A script cannot read another queue, so it cannot check that run itself. Instead the run's job id is stored with the
+schedule, and workers check the job regularly and record whether it is still unfinished.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ _UNFINISHED: Final = (State.PENDING, State.SCHEDULED, State.ACTIVE, State.AWAITI
 
 
 def left_behind(stored: StoredSchedule, queue: str) -> Plan[dict[str, str]]:
-    """Return the fields that identify a schedule's unfinished run, to store in its successor in `queue`."""
+    """Return the hash fields to write when a schedule moves to `queue`.
+
+    If a run of the schedule is still unfinished in the old queue, the fields identify that job.
+    """
     if queue == stored.place.queue:
         return {}
     fields = {"former_id": "", "other_ids": "", "last_id": ""}

@@ -48,7 +48,10 @@ class Finding(Enum):
     CANCELLED = auto()
     """The schedule was cancelled, or an older EchoMQ moved it. Only a search of the queues can tell which."""
     LOST = auto()
-    """The schedule is not stored. Before it is created, a search must look for an older version to continue."""
+    """The schedule is not stored.
+
+    Before it is created, the queues must be searched for an earlier version under another queue or name.
+    """
 
 
 @dataclass(slots=True)
@@ -126,7 +129,8 @@ class ScheduleSync:
         if failure:
             raise failure
         if self.leftovers is None and is_complete:
-            # Don't treat a schedule's old version as a leftover until its successor, in any queue, has taken over.
+            # Collect the stored schedules that the code no longer declares. Leave out the old version of a moved
+            # schedule while its successor, in any queue, has yet to take over from it.
             successors = [schedule for place, schedule in stored.items() if place in self.declared and schedule.rests]
             kept = {old.place for old in continued.values()}.union(*(successor.links for successor in successors))
             self.leftovers = [
@@ -193,7 +197,10 @@ class ScheduleSync:
         return Finding.SETTLED
 
     def _update(self, decl: Declaration, own: StoredSchedule, source: SchedulePlace | None) -> Plan[Finding | None]:
-        """Register a stored schedule again: at startup, after it took over from `source`, or if it is stale."""
+        """Write a declared schedule over its stored version if that is needed, and return the schedule's state.
+
+        It is needed at startup, after the schedule has taken over from `source`, and if the stored version is stale.
+        """
         place, record, starting = decl.place, own.record, decl.place in self.unstarted
         must_register, has_inherited = starting or source is not None, source not in (None, place)
         is_ours = record.definition == decl.definition
@@ -215,9 +222,10 @@ class ScheduleSync:
         return Finding.PENDING if own.text("left_id") else Finding.SETTLED
 
     def _register(self, decl: Declaration, seen: ScheduleRecord | None, *, with_pause: bool) -> Plan[bool]:
-        """Register a schedule.
+        """Register a declared schedule on the server. Return False if a concurrent change prevented that.
 
-        Return False instead if it was created, cancelled, changed or stopped after `seen` was read.
+        `seen` is the stored schedule as the caller read it. Nothing is written if the schedule has been created,
+        cancelled, changed or stopped since then.
         """
         timing = decl.timing if with_pause else replace(decl.timing, paused=None)
         store = ScheduleStore(decl.place.queue, self.mq.ahead_ms)
@@ -225,7 +233,8 @@ class ScheduleSync:
         try:
             while True:
                 answer = yield plan.send(answer)
-                # `register` writes only if the record is unchanged since it read it, so checking each read is enough.
+                # Detect a concurrent change by comparing each of the plan's reads with `seen`. That is enough, because
+                # `register` writes only if the stored schedule is unchanged since its read.
                 if isinstance(answer, ScheduleRecords) and _compared_fields(answer.entry) != _compared_fields(seen):
                     return False
         except StopIteration as stop:
@@ -246,14 +255,18 @@ class ScheduleSync:
         return is_ours or stored.place.queue in self.queues
 
     def clear_up(self, most: int, *, starting: bool = False) -> Plan[None]:
-        """Delete up to `most` of the `leftovers`, or warn about them. Skip any that a live worker still declares."""
+        """Check up to `most` of the stored schedules that this code no longer declares (`leftovers`).
+
+        Delete them if pruning is on and they belong to the app, and otherwise warn that they still run. Skip any that a
+        live worker still declares.
+        """
         leftovers, forgotten = self.leftovers or [], list[SchedulePlace]()
         for place in leftovers[:most]:
             stored: StoredSchedule | None = yield read(place)
             is_served, stays = place.queue in self.queues, False
             if stored and stored.owner:
-                # The schedule is ours if its package is in the app, or if its stored `packages` include all of the
-                # app's. The latter covers a schedule whose whole package was removed from the app.
+                # The schedule is ours if its package is in the app. It is also ours if the app that stored it had every
+                # package that this app has, which covers a schedule whose whole package was removed from the app.
                 is_ours = stored.owner in self._packages or self._packages <= set(stored.text("packages").split("\n"))
                 has_successor = any(self.findings.get(link) is Finding.PENDING for link in stored.links)
                 if has_successor or (yield from declarers_of(place, starting=starting)):
@@ -292,7 +305,10 @@ def _mark_declared(decl: Declaration, *, overwrite: bool) -> Plan[None]:
 
 
 def _is_declared(stored: StoredSchedule) -> Plan[bool]:
-    """Whether a live worker declares the stored version. Older workers don't report versions, so they count too."""
+    """Whether any live worker declares the schedule exactly as it is stored.
+
+    An older worker doesn't report the definitions of its schedules, so it is assumed to declare the stored one.
+    """
     name, version = stored.place.name, version_of(stored.record.definition)
     return any(
         worker.schedule_versions.get(name, version) == version for worker in (yield from declarers_of(stored.place))

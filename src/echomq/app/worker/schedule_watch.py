@@ -28,13 +28,19 @@ log: Final = logging.getLogger("echomq.worker")
 
 _WATCH_S: Final = 2.0
 _AFTER_OUTAGE_S: Final = HEARTBEAT_S
-"""The pause after an outage or a loss of data, when live workers look dead until their next heartbeat."""
+"""How long to wait before checking schedules again after an outage or a loss of data.
+
+Until their next heartbeat, live workers would look dead.
+"""
 _PRIMARY_TIMEOUT_S: Final = 2.0
 _SHORT_PRIMARY_TIMEOUT_S: Final = 0.5
 """The timeout for a cluster's primaries once one of them has timed out. It is short because the waits add up."""
 _MAX_CONCURRENT_PLANS: Final = 500
 _PER_ROUND: Final = 20
-"""How many schedules each round checks, in rotation. It also checks up to five times as many pending schedules."""
+"""How many declared schedules a worker checks in each round, taking them in rotation.
+
+A round also checks up to five times as many schedules whose last check found them `Finding.PENDING`.
+"""
 
 
 @asynccontextmanager
@@ -123,8 +129,8 @@ class ScheduleWatch:
         sync, errors = self._sync, list[BaseException]()
         findings = set(sync.findings.values())
         self._rounds_with_cancelled = self._rounds_with_cancelled + 1 if Finding.CANCELLED in findings else 0
-        # A schedule that looks cancelled may, rarely, have been moved by an older EchoMQ. So search only in rounds 1,
-        # 2, 4, 8...
+        # A schedule that looks cancelled may really have been moved by an older EchoMQ, which only a search of the
+        # queues can show. That is rare, so back off: search only in rounds 1, 2, 4, 8 and so on.
         searches = Finding.LOST in findings or self._rounds_with_cancelled.bit_count() == 1
         try:
             await self.connect()
@@ -138,7 +144,8 @@ class ScheduleWatch:
             pending = (place for place, found in sync.findings.items() if found is Finding.PENDING)
             places = {*islice(self._turns, _PER_ROUND), *islice(pending, 5 * _PER_ROUND), *sync.unstarted}
             errors += filter(None, await self.run_each(map(sync.check, places)))
-        for error in errors:  # a running worker logs no connection errors here, since its consumers report outages
+        # After startup, don't log connection errors here, because the consumers already report outages.
+        for error in errors:
             if type(error) not in self._logged and (sync.unstarted or isinstance(error, ServerError)):
                 self._logged.add(type(error))
                 log.error("the declared schedules were not brought up to date: %s; it keeps trying", error)
@@ -147,7 +154,8 @@ class ScheduleWatch:
     async def _search(self) -> None:
         sync, is_first = self._sync, self._sync.leftovers is None
         for may_scan in (is_first, False):
-            # A primary that does not answer may hold a new schedule's old version. Try twice, then go on without it.
+            # On a cluster, the old version of a moved schedule may be stored on a primary that doesn't answer. So give
+            # up the first time that happens, and search without that primary only the second time.
             may_skip_failed = self._was_incomplete and self._conn is not None and self._conn.is_cluster
             queues, failure = await self._queues_to_search(may_scan=may_scan and not may_skip_failed)
             self._was_incomplete = failure is not None
@@ -167,8 +175,8 @@ class ScheduleWatch:
         """
         sync, (prefix, known) = self._sync, self._sync.mq.scope()
         queues = dict.fromkeys((*sync.queues, *(known if sync.declared else ())))
-        # Only a scan finds queues that older versions created. Scan only if one of this worker's schedules isn't stored
-        # yet.
+        # Queues that an older EchoMQ created are missing from the queue index, so only a scan of the keys finds them.
+        # Scan only if one of this worker's schedules isn't stored yet, and so may have moved from such a queue.
         may_scan = may_scan and sync.mq.backend.test is None
         scans = may_scan and None in await self.run_each(one(read(place)) for place in sync.served)
         lists = await self.run_each(

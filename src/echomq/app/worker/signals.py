@@ -85,9 +85,10 @@ class StopSignals:
     ) -> None:
         self._arrivals = arrivals
         self._handled = RecentSignals()
-        """The signals that the loop has handled.
+        """The signals that the loop has handled, kept to detect duplicates.
 
-        On Windows, and after a job has replaced the wakeup fd, signals bypass the thread that filters duplicates.
+        A thread normally filters duplicates out earlier, but signals bypass it on Windows and after a job has replaced
+        the wakeup fd.
         """
         self._stop = stop
         self._on_first = on_first
@@ -125,9 +126,9 @@ class StopSignals:
         self._mark(number)
 
     def _mark(self, number: signal.Signals) -> None:
-        """Wrap the loop's signal handler in a marker object.
+        """Wrap the event loop's signal handler in a marker object, to detect when a job or hook replaces the handler.
 
-        A later `add_signal_handler` by a job or hook removes the marker, which is how that call is detected.
+        Their call to `loop.add_signal_handler` installs the plain handler again, so the marker disappears.
         """
         loop_handler: Any = signal.getsignal(number)
         self._marked = self._marked or partial(loop_handler)
@@ -197,7 +198,10 @@ def ignore_stop_signals() -> None:
 
 
 def _on_stray_alarm(*_: object) -> None:
-    """Log a warning via the event loop, since the signal may have interrupted a write and streams aren't reentrant."""
+    """Warn that a job's SIGALRM had no handler.
+
+    The event loop writes the warning, because the signal may have interrupted a write to a stream that isn't reentrant.
+    """
     with suppress(RuntimeError):  # the loop has stopped
         asyncio.get_running_loop().call_soon_threadsafe(
             log.warning, "SIGALRM is ignored: a job has set an alarm without a handler (use process=True for alarms)"
@@ -241,7 +245,9 @@ def _on_a_terminal() -> bool:
 
 
 class SecondSignal:
-    """Calls `end(why)` if a blocked loop does not acknowledge a second signal in time, provided `may_exit()`.
+    """Ends the process at a second stop signal if the event loop is too blocked to handle that signal.
+
+    It calls `end(why)` if the loop doesn't acknowledge the signal in time and `may_exit()` is true.
 
     `numbers` are signals with handlers on the running loop. A thread reads the interpreter's wakeup fd and forwards
     each byte to the loop, except for duplicates. Create and close this in the main thread.

@@ -87,7 +87,10 @@ class Stopping:
         return True
 
     def note_request(self) -> None:
-        """Record a stop request and notify the server, so that a later kill doesn't count against the active jobs."""
+        """Record a stop request, and tell the server that the worker is stopping.
+
+        If the process is then killed, the server doesn't blame the jobs that were active.
+        """
         self.was_ever_requested = True
         if self._notice is not None:
             self._notice.start()
@@ -118,8 +121,8 @@ class Stopping:
 
         A worker at a recycling limit (`is_worn`) waits for its jobs indefinitely, until a stop is requested.
         """
-        # Use a grace of at least 1 ms, because a second `stop` with a grace of 0 gives cancelled jobs no time to clean
-        # up.
+        # Pass a grace period of at least 1 ms. The consumers may already be stopping, and a second `stop` with a grace
+        # of 0 would give cancelled jobs no time to clean up.
         grace_ms = _FOREVER_MS if is_worn and not self.requested.is_set() else max(self.grace_ms, 1)
         stop_tasks = self._stop_consumers(grace_ms)
         shortening = asyncio.ensure_future(self._shorten_grace(is_worn=is_worn))

@@ -59,7 +59,7 @@ _RELOAD_S: Final = 2.0
 _MAX_GRACE_S: Final = threading.TIMEOUT_MAX / 2
 """Used instead of `math.inf`, which is not a valid timeout for a thread."""
 _MAX_RETIRING: Final = 10
-"""The maximum number of replaced workers, per worker number, that may still be finishing their jobs."""
+"""How many replaced processes of one worker may still be finishing their jobs at the same time."""
 _OPTION_NAMES: Final = ("processes", "reload", *WorkerOptionsDict.__annotations__)
 
 
@@ -241,7 +241,8 @@ class Supervisor:
 
     def _start_successors(self) -> None:
         """Start replacements for the workers that have reached a recycling limit and are finishing their jobs."""
-        # Limit the retiring workers. Each is still running a job, so long jobs would otherwise pile up processes.
+        # Limit how many replaced processes may exist at once. Each stays alive until its last job ends, so with long
+        # jobs they would otherwise pile up.
         max_retiring = min(slot_range(self._options.get("concurrency", CONCURRENCY))[0], _MAX_RETIRING)
         for index, place in enumerate(self._places):
             child = place.child
@@ -255,7 +256,8 @@ class Supervisor:
         self._retiring.remove(place)
         if self._stopping:
             return
-        # The retired worker's last jobs may have enqueued more jobs after its successor's burst found the queues empty.
+        # In burst mode, the successor may have found the queues empty before the retired worker's last jobs enqueued
+        # more jobs. So make sure that a worker checks the queues again.
         successor = self._places[place.number - 1]
         if successor.done:
             successor.done = False

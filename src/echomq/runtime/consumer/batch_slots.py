@@ -38,7 +38,10 @@ class _StrictOrderProxy:
 
 
 class BatchSlots(SharedConcurrency):
-    """Lets one consumer hold `room` jobs, or none while the timed-out calls in `timed_out` occupy every slot."""
+    """The concurrency limit of a queue with batch functions: its consumer may hold up to `room` jobs.
+
+    It may claim no jobs while timed-out calls that are still running (`timed_out`) occupy every slot.
+    """
 
     def __init__(
         self, worker: SharedConcurrency, room: int, timed_out: TimedOutThreads, *, strict: bool, lane_weight: int

@@ -117,7 +117,10 @@ class Runner:
             self.start = self._start_task if is_async(handler) else self._start_thread
 
     def cancel(self, running: Iterable[ActiveJob], ended: Callable[[ActiveJob], None]) -> None:
-        """Cancel the jobs that run in tasks. Each is released when its task ends, and reported to the new `ended`."""
+        """Cancel the running jobs at shutdown, except for functions in threads, which cannot be interrupted.
+
+        Each job is released when its task ends. From now on, jobs that end are reported to the given `ended`.
+        """
         self.shutting_down, self._ended = True, ended
         for active in running:
             active.interrupt_awaited()
@@ -279,8 +282,9 @@ class Runner:
         except asyncio.CancelledError as error:
             task = asyncio.current_task()
             if not self.shutting_down and task is not None and task.cancelling():
-                # When all tasks are cancelled at once, as at the end of asyncio.run, let the consumer's task notice
-                # first.
+                # The task was cancelled from outside, perhaps together with all other tasks, as at the end of
+                # asyncio.run. Yield once, so that the consumer's task can set `shutting_down` and the job is released
+                # instead of failed.
                 await asyncio.sleep(0)
             self._end(active, RELEASED if self.shutting_down else _outcome_of_error(active, error))
         except BaseException as error:  # noqa: BLE001  (also SystemExit, KeyboardInterrupt: signals go elsewhere)
@@ -317,7 +321,10 @@ class Runner:
 
 
 def _task_factory(loop: asyncio.AbstractEventLoop) -> Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]:
-    """Return a task factory. From Python 3.12 on it starts tasks eagerly, and many jobs finish in that first step."""
+    """Return the function that creates the tasks for jobs.
+
+    From Python 3.12 on it starts tasks eagerly, which is faster because many jobs finish without ever suspending.
+    """
     if sys.version_info >= (3, 12) and loop.get_task_factory() is None:
         return partial(asyncio.Task, loop=loop, eager_start=True)
     return loop.create_task
@@ -341,7 +348,8 @@ def _do_nothing() -> None:
 def _outcome_of_error(active: ActiveJob, error: BaseException) -> Outcome:
     # Avoid isinstance(): an exception may override `__class__`.
     if active.reason is not None and issubclass(type(error), (JobCancelledError, asyncio.CancelledError)):
-        # A lost lease is not a cancel request. The new owner settles the job, and the server refuses this release.
+        # The job was cancelled. After a cancel request it is dead. After a lost lease it is only released: its new
+        # worker will settle it, and the server refuses this release.
         return RELEASED if active.lost else Bury(active.reason)
     return Retry(failure_text(error))
 

@@ -63,7 +63,7 @@ class HeldJobs:
 
     def _renew(self) -> None:
         while True:
-            # It is safe to sleep first, because a job has at least half of its lease left when it is added.
+            # Sleeping before the first renewal is safe, because a newly held job has at least half of its lease left.
             time.sleep(min(self._lease_ms / 4_000, _RENEW_S))
             with suppress(EchoMQError, OSError):  # the server is down
                 self._keeper.beat()

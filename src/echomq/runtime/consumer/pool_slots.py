@@ -18,7 +18,10 @@ class _WithThreads(Protocol):
 
 
 class _Candidate:
-    """Represents a queue in the worker's concurrency limit. It wants a slot only while a job process is free for it."""
+    """Stands in for a queue of `process=True` jobs when that queue competes for the worker's slots.
+
+    It asks for a slot only while a job process is free for the queue.
+    """
 
     def __init__(self, member: Sharer, has_process: Callable[[Sharer], bool]) -> None:
         self._member = member
@@ -82,10 +85,10 @@ class PoolSlots(SharedConcurrency):
             other.wake()
 
     def _read(self, share: Share) -> None:
-        """Read a member's usage, not counting timed-out threads.
+        """Update how many job processes a queue is using, which excludes its timed-out threads.
 
-        A job that runs in a thread may be sent to a process-only queue too. After its timeout, its thread occupies a
-        worker slot but no job process.
+        A job that runs in a thread may be sent to a queue of `process=True` jobs too. If it times out, its thread still
+        occupies a worker slot, but no job process.
         """
         super()._read(share)
         timed_out = len(cast("_WithThreads", share.member).timed_out_jobs)
@@ -94,5 +97,5 @@ class PoolSlots(SharedConcurrency):
 
 
 def worker_limit(shared: SharedConcurrency) -> SharedConcurrency:
-    """Return the limit that all the queues of a worker share, of which `shared` may be a part."""
+    """Return the concurrency limit of the whole worker, given a limit that may cover only its job processes."""
     return shared.worker if isinstance(shared, PoolSlots) else shared

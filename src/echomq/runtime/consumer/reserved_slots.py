@@ -18,9 +18,9 @@ LONG_S: Final = 1.0
 """A run that takes longer than this counts as long."""
 
 QUICK_RUNS: Final = 10
-"""How many quick runs a job name needs after a long run to count as quick again.
+"""How many quick runs it takes, after a long run, until jobs with that name are expected to be quick again.
 
-A queue needs as many after it has handed long jobs back.
+A queue that has handed long jobs back also needs this many quick jobs before it may claim freely again.
 """
 
 
@@ -37,16 +37,22 @@ class ReservedSlots:
         self._runs_needed: dict[bytes, int] = {}
         """For each job name, how many more quick runs it needs to count as quick. A new name needs one."""
         self._last_quick: tuple[bytes, ...] = ()
-        """The payload prefix of the job name last found to be quick, if any. It saves decoding a backlog's payloads."""
+        """The payload prefix of the job name that was last found to be quick, if any.
+
+        Payloads that start with it need not be decoded, which saves time on a backlog of jobs with one name.
+        """
         self.held: dict[LongJobs, int] = {}
-        """The number of long jobs per queue, including any that claims in flight may return. Zeros are omitted."""
+        """The number of long jobs that each queue holds. Queues with none are omitted.
+
+        This includes the jobs that claims in flight have asked for, if those jobs may turn out to be long.
+        """
         self._total = 0
         self._is_full = False
         self.changed = False
-        """Set when the queues in `held` run out of capacity for long jobs, or regain some."""
+        """Set when the limit on long jobs is reached or is no longer reached, so that waiting queues are rechecked."""
 
     def room(self, queue: LongJobs, promised: int = 0) -> int:
-        """Return how many more long jobs `queue` may start, if other queues start `promised` first."""
+        """Return how many more long jobs `queue` may start, given that other queues are about to start `promised`."""
         has_none = queue not in self.held
         kept_free = min(self._queues - len(self.held) - has_none, self._slots // 2)
         return max(self._slots - kept_free - self._total - promised, int(has_none))
@@ -124,7 +130,7 @@ class LongJobs:
             self._count()
 
     def admit(self, claimed: list[ActiveJob]) -> list[ActiveJob]:
-        """Count the jobs just claimed, and return those that must be handed back."""
+        """Count the long jobs among those just claimed, and return those over the limit, which must be handed back."""
         long = self._reserved.long_among(claimed)
         self._quick_needed -= len(claimed) - len(long)
         if not long:
@@ -153,7 +159,7 @@ class LongJobs:
             self._long.remove(active)
             if now - active.claimed_at > LONG_S:
                 self._reserved.ran_long(active)
-            elif type(active.outcome) is Done:  # a quick failure says nothing about a whole run
+            elif type(active.outcome) is Done:  # a run that failed quickly may just have ended early
                 self._quick_needed -= self._reserved.ran_quickly(active)
         self._count()
 

@@ -50,13 +50,16 @@ class RoundTrip:
         self.beat = False
         """Whether the round trip includes a beat's sweep for expired leases."""
         self.promotes_ms: int | None = None
-        """The due time that the round trip promotes jobs for, or None if it has no promotion."""
+        """The due time, on the server's clock, that made this round trip promote jobs. None if it promotes none."""
         self.asked = 0
         """How many jobs the round trip's claim requests."""
         self.long_slots = 0
         """How many slots for long jobs are reserved for the claim."""
         self.joined = False
-        """Whether the first call both completes and claims jobs. `answers` puts its two replies first and last."""
+        """Whether the first call both completes finished jobs and claims new jobs.
+
+        If so, `answers` splits that call's reply: the completions come first in its list, and the claim last.
+        """
         self.reads_due_time = False
         """Whether the round trip reads the next due time instead of claiming."""
         self.is_back = False
@@ -78,7 +81,8 @@ class RoundTrip:
 
     def when_back(self, back: Callable[[], object]) -> None:
         """Call `back` once the outstanding replies have arrived, but never before this method returns."""
-        # Replies arrive in order unless a script had to be loaded, so search from the end.
+        # Wait for the last unanswered call. Replies arrive in order unless a script had to be loaded, so that is
+        # usually the only wait.
         for answer in reversed(self._answers):
             if isinstance(answer, asyncio.Future) and not answer.done():
                 answer.add_done_callback(partial(self._on_reply, back))

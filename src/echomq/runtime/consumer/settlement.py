@@ -137,11 +137,17 @@ class Settler:
         """The number of jobs whose settlement is under way."""
         self.counts = JobCounts()
         self.has_deliveries = False
-        """Whether a job has died, or has completed with a notice to deliver to a parent in another queue."""
+        """Whether settling a job has left follow-up work for the consumer, such as notifying a parent job.
+
+        It is set when a job dies, and when a job completes whose parent is in another queue.
+        """
         self.has_unanswered = False
         """Whether a settlement got no reply. If so, call `check_unanswered` before the next `take`."""
         self.lapsed = False
-        """Whether a lease was ended because a job's process died, so that a sweep should count the stall."""
+        """Whether the consumer should sweep for expired leases soon.
+
+        It is set when a job's process has died and the job's lease was ended early, so that the sweep counts the stall.
+        """
         self.yielded = False
         """Whether a job was delayed with `yield_time`, asking this consumer to leave due jobs to other consumers."""
         self.handed_back = 0
@@ -158,7 +164,10 @@ class Settler:
         self._handed_back_waiting += len(unstarted)
 
     def keep_results(self, least_ms: int) -> None:
-        """Keep the results of the jobs waiting to be settled for at least `least_ms`, so that their ids stay taken."""
+        """Make the finished jobs keep their results for at least `least_ms` once they are settled.
+
+        A job's id stays taken while its result is stored, so a send that is repeated doesn't create the job again.
+        """
         for active in self.waiting:
             if type(outcome := active.outcome) is Done and outcome.result_ttl_ms < least_ms:
                 active.outcome = Done(outcome.result, least_ms, outcome.then)
@@ -245,7 +254,10 @@ class Settler:
         return self._temporary_error
 
     async def check_unanswered(self, conn: AsyncConnector) -> None:
-        """Check whether the server has counted the failures that got no reply."""
+        """Find out whether the server has recorded the failed attempts whose settlement got no reply.
+
+        Those that it has recorded are not sent again, because a failure would otherwise be counted twice.
+        """
         for active in [
             active for active in self.waiting if active.unanswered and isinstance(active.outcome, Retry | Bury)
         ]:
@@ -440,7 +452,8 @@ class Settler:
         if active.settle_errors > _MAX_ERROR_RETRIES:
             self._give_up(active, error)
             return
-        # A proxy may return an error after it has forwarded the call.
+        # If the call may have reached the server, the job may be settled already. That includes an unrecognised error,
+        # because a proxy may return an error after it has forwarded the call.
         if refusal is Refusal.OTHER_ERROR or getattr(error, "sent", False):
             active.unanswered = self.has_unanswered = True
         self._temporary_error = error

@@ -50,7 +50,10 @@ class Shutdown:
         self.phase = ShutdownPhase.GRACE
 
     def shorten(self, now: float, grace_s: float) -> None:
-        """Apply a second stop: the shorter grace period wins, and 0 also skips the wait for cleanup."""
+        """Handle a second stop request: keep whichever grace period ends first.
+
+        A grace period of 0 also skips the wait for cancelled jobs to clean up.
+        """
         if self.phase is ShutdownPhase.GRACE:
             self.ends_at = min(self.ends_at, now + grace_s)
         if grace_s == 0:
@@ -82,7 +85,8 @@ class Shutdown:
         ):
             self._release(list(self._runner.threaded))
             self.phase, self.ends_at = ShutdownPhase.SIGN_OFF, self._over_at
-            # The worker may hold these jobs until it exits, and then they need no settlement.
+            # The worker may have taken over the jobs in threads until its process exits. If so, nothing is left to
+            # settle, and the shutdown can end now.
             self._end_if_settled(under_way)
         if self.phase is ShutdownPhase.SIGN_OFF and now >= self.ends_at:
             log.warning(

@@ -95,7 +95,10 @@ class Slots:
         return 0 if self.is_silent else self.free() + self.allowance - self.ahead
 
     def share_ahead(self) -> float:
-        """Return this queue's fraction of the worker's claim-ahead allowance. It is 0 while its jobs may be long."""
+        """Return this queue's share of the jobs that the worker may claim ahead, as a fraction.
+
+        The share is 0 while the queue's jobs are expected to run for a long time.
+        """
         if self.long_jobs is not None and self.long_jobs.limit() is not None:
             return 0.0
         return 1.0 if self.shared is None else self.shared.share_ahead(self)
@@ -139,7 +142,10 @@ class Slots:
             self.long_jobs.claim_returned(set_aside)
 
     def free_spare(self) -> None:
-        """Free the reserved slots that no claim will fill, ignoring claims in flight to an unresponsive primary."""
+        """Free the slots that were reserved for a claim, but that neither a claimed job nor a claim in flight needs.
+
+        Claims in flight to an unresponsive primary don't keep their slots.
+        """
         self._reserved = min(self._reserved, len(self.unstarted) + (0 if self.is_silent else self.asked))
         self.changed()
 

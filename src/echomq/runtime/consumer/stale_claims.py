@@ -19,7 +19,10 @@ The server does not hand them out again so soon, and skipping them saves compari
 """
 
 _PAUSE_PER_JOB_S: Final = 1e-5
-"""The delay between rebuilds of the id index, per active job. It keeps the cost small at any concurrency."""
+"""How much longer to wait, per active job, between rebuilds of the set of active job ids.
+
+A rebuild visits every active job, so this keeps its cost small at any concurrency.
+"""
 
 _STILL_RUNNING: Final = Later(1_000, yield_time=True)
 
@@ -39,12 +42,16 @@ class ClaimCheck:
         self._older: set[str] = set()
         self._index_at = 0.0
         self.cancel_requests: dict[str, str] = {}
-        """The reasons of cancel requests that may have arrived before their job's claim returned, by job id."""
+        """The reason for each cancel request that matched no active job, by job id.
+
+        The job may be in the reply to a claim that is still in flight, and is then cancelled when it arrives.
+        """
 
     def sort(self, claimed: list[ActiveJob], now: float) -> tuple[list[ActiveJob], list[ActiveJob]]:
-        """Split one claim's jobs into those to start and those to settle at once, which get their outcome here.
+        """Split newly claimed jobs into two lists: the jobs to start, and the jobs to settle without running them.
 
-        A job that is already running is in neither list: it continues under the new token.
+        This sets the outcome of the jobs in the second list. A job that this consumer is already running is in neither
+        list: that run continues under the new claim's token.
         """
         if self.cancel_requests:
             for active in claimed:
@@ -70,19 +77,22 @@ class ClaimCheck:
         self._index_at = now + min(_YOUNG_S + len(self._active) * _PAUSE_PER_JOB_S, self._lease_s / 2)
 
     def _continues_old_run(self, old: ActiveJob | None, new: ActiveJob) -> bool:
-        """Return whether `old`, this consumer's earlier run of the job just claimed as `new`, continues in its place.
+        """Handle a job that was claimed again (`new`) while this consumer still has an earlier run of it (`old`).
 
-        If `old` is still running and valid, it gets the new token. Otherwise `old` may determine the outcome of `new`,
-        which is then settled without running.
+        If `old` is still running and valid, it continues under the new claim's token, and the result is True. Otherwise
+        the result is False, and `new` may get an outcome here, so that it is settled without running.
         """
         if old is None:
             return False
         is_valid = not old.lost and not old.check() and old.job.payload == new.job.payload
         if old.outcome is not None:
             if type(old.outcome) is Done and is_valid and new.job.attempts > old.job.attempts:
-                new.outcome, new.run = old.outcome, old.run  # the server would refuse this outcome under the old token
+                # The old run has completed, but the server would refuse its outdated token. So report its outcome under
+                # the new claim's token.
+                new.outcome, new.run = old.outcome, old.run
         elif not is_valid:
-            new.outcome = _STILL_RUNNING  # the old run was cancelled, or has outdated arguments
+            # The old run is still going, but it was cancelled or has outdated arguments. Postpone the new run.
+            new.outcome = _STILL_RUNNING
         else:
             old.job, old.lease_ends = new.job, new.lease_ends
             log.info("job %s came back while it is running here; it goes on", old.job.id)

@@ -20,7 +20,9 @@ _MAX_JOBS_PER_CALL: Final = 250
 
 
 class StopNotice:
-    """Marks the jobs of `held()` as `stopping` (protocol §12.5).
+    """Tells the server that the worker's active jobs belong to a worker that is stopping (protocol §12.5).
+
+    `held()` returns those jobs. If the worker is then killed, their expired leases don't count against them.
 
     It has its own thread and connection, because a job may block the loop, and an unresponsive server must not delay
     the shutdown.
@@ -45,7 +47,7 @@ class StopNotice:
         self._closed.set()
 
     def _run(self) -> None:
-        # Repeat until closed, because the server may be down, and a claim may still be in flight.
+        # Keep marking jobs until closed: the server may be down at first, and a claim in flight may bring more jobs.
         is_last = False
         while not is_last:
             is_last = self._closed.is_set()  # once more after `close`, for jobs that are held until the process ends

@@ -62,7 +62,10 @@ _JOB_PRODUCING_CHORES: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class _ChoreSpec:
-    """A chore's table entry. The chore runs every `beats` beats (0: only on request), if `is_needed` at that time."""
+    """How and when to run a chore.
+
+    The chore is planned every `beats` beats, if `is_needed` returns True then. With 0 beats it runs only on request.
+    """
 
     beats: int
     run: Callable[[AsyncConnector], Awaitable[object]]
@@ -122,12 +125,15 @@ class Chores:
 
     @property
     def is_busy(self) -> bool:
-        """Whether deliveries are outstanding, or a planned chore that may produce jobs has not been tried yet."""
+        """Whether chores that may make a job pending are outstanding, so that the consumer doesn't count as idle.
+
+        These are parent notices and callbacks to deliver, and routine checks that have not been tried yet.
+        """
         return self._has_deliveries or self._is_checking
 
     @property
     def needs_beat(self) -> bool:
-        """Whether a chore is waiting for a retry, or the last heartbeat will need correcting."""
+        """Whether the next beat must run, because a chore is waiting for a retry or the heartbeat needs an update."""
         return bool(self._planned) or (self._heartbeat is not None and self._heartbeat.needs_correcting)
 
     def plan(self, *chores: Chore) -> None:
@@ -177,7 +183,10 @@ class Chores:
             await self.join()
 
     async def sign_off(self, conn: AsyncConnector) -> None:
-        """Finish the deliveries that the last settlements caused and unregister the worker, within `SIGN_OFF_S`."""
+        """Do the final chores of a stopping worker, within `SIGN_OFF_S`.
+
+        Deliver the parent notices and callbacks of the jobs that it settled last, then unregister the worker.
+        """
         try:
             async with asyncio.timeout(SIGN_OFF_S):
                 await self.join()

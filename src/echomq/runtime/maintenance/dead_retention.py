@@ -18,7 +18,7 @@ RETAIN_BEATS: Final = 30
 """Beats between retention passes."""
 
 _MAX_EMPTY_STEPS: Final = 100
-"""A pass ends after this many steps that purge nothing. The next pass resumes from there."""
+"""A retention pass stops after this many server calls that delete nothing. The next pass resumes from there."""
 
 
 class Retention:

@@ -38,7 +38,10 @@ class DueTimer:
         self.next_ms: int | None = None
         """The earliest due time that a claim has reported, on the server's clock."""
         self.stuck_ms: int | None = None
-        """A due time that stays overdue, such as that of an unreadable record. It is retried only at beats."""
+        """A due time that has passed, but whose work could not be done, for example because it can't be read.
+
+        The timer ignores this time, so that the work is retried only at beats and not in a busy loop.
+        """
         self.claimed_ms = 0
         """The server's time at the last claim."""
         self._ahead_ms = -math.inf
@@ -62,8 +65,9 @@ class DueTimer:
     def set_clock(self, now_ms: int, sent_at: float, received_at: float) -> None:
         """Update the estimate of the server's clock from a reply.
 
-        The reply was sent after `now_ms`, so an estimate based on its arrival time is never ahead of the server. The
-        best earlier estimate, minus the possible drift, is kept as far as it is consistent with this reply.
+        The server read `now_ms` before the reply arrived, so an estimate based on the arrival time is never ahead of
+        the server. An earlier estimate may be more accurate. It is kept, minus the possible clock drift since then, as
+        long as it doesn't contradict this reply.
         """
         low = now_ms - received_at * 1_000
         high = now_ms + 1 - sent_at * 1_000
@@ -116,41 +120,55 @@ class DueTimer:
         return offers
 
     def note_parking(self) -> None:
-        """Record that the consumer is parking with a free slot."""
+        """Record that the consumer is going idle with a free slot.
+
+        If it has claimed jobs since it was last idle, it becomes the consumer that waits for the next due time.
+        """
         self.on_duty |= self._has_worked
         self._has_worked = self._has_offered_timer = False
 
     def begin_yielding(self) -> bool:
-        """Leave due times to other consumers, as a job has requested. Return False if that was already the case."""
+        """Stop waiting for due times until the next beat, so that other consumers get the jobs that become due.
+
+        A job requests this with `yield_time`. Return False if the consumer was already yielding.
+        """
         if self.yields:
             return False
         self.yields, self._has_passed_wake_on = True, False
         return True
 
     def passes_wake_on(self) -> bool:
-        """Return whether to forward a wake, which may be meant for a consumer that runs the timer.
+        """Return whether to forward a wake to another consumer, because this consumer is ignoring due times.
 
-        A yielding consumer forwards only one wake, or two yielding consumers would bounce it back and forth forever.
+        The wake may announce a new due time, which some consumer has to wait for. Only one wake is forwarded, or two
+        consumers that both ignore due times would bounce it back and forth forever.
         """
         passes = self.yields and not self._has_passed_wake_on
         self._has_passed_wake_on |= passes
         return passes
 
     def note_promotion(self, for_ms: int | None, *, moved: bool, claimed: bool) -> None:
-        """Record the result of a promotion for the due time `for_ms`, and whether the claim after it returned jobs."""
+        """Update whether this consumer owns the timer, after it has tried to promote the jobs due at `for_ms`.
+
+        `moved` is whether any job was promoted, and `claimed` whether the claim that followed returned jobs.
+        """
         if moved:
             self.on_duty = True
         elif self.next_ms != for_ms:
             self.on_duty = claimed  # another consumer promoted first
 
     def note_fires(self, *, moved: bool) -> None:
-        """Record that the due schedules were fired. If no schedule advances in two tries, the due time is stuck."""
+        """Record the result of firing the due schedules. `moved` is whether any schedule advanced to its next run.
+
+        If none advances in two tries, the due time becomes `stuck_ms`, and is retried only at beats.
+        """
         if moved:
             self.on_duty, self.next_ms = True, None
         elif self.next_ms == self._retried_ms:
             self.stuck_ms = self.next_ms
         else:
-            # The promotion may have run just before the due time and the claim just after it, so try again.
+            # Nothing was done for this due time, but that may be a race: the promotion may have run just before the due
+            # time, and the claim just after it. So try once more before treating the time as stuck.
             self._retried_ms = self.next_ms
 
 

@@ -29,7 +29,7 @@ class ParentNotices(Delivery):
         self._logged: set[bytes] = set()
 
     async def deliver(self, conn: AsyncConnector) -> int:
-        """Deliver the entries, `batch` per round, and return how many. Raises if a server is unreachable."""
+        """Deliver the pending parent notices in batches, and return how many. Raises if a server is unreachable."""
         before = self.delivered
         await conn.run(self.plan(together))
         if self._parent_deaths is not None:

@@ -107,7 +107,10 @@ class Heartbeat:
 
     @property
     def needs_correcting(self) -> bool:
-        """Whether the last heartbeat will need an update, because it listed active jobs or is misleading."""
+        """Whether another heartbeat must follow even if the worker is idle, because the last one won't stay accurate.
+
+        That is so if it listed active jobs, or if it is already outdated.
+        """
         return self._lists_jobs or self._is_misleading()
 
     def take_turn(self, now: float, ahead_s: float = 0.0) -> bool:
@@ -120,8 +123,9 @@ class Heartbeat:
     def _is_misleading(self) -> bool:
         """Whether the last heartbeat is outdated, for example because it does not show that the worker is stuck.
 
-        It is also outdated if the load report has changed, or if it reported too many timed-out threads or slots. Too
-        few slots need no correction, because readers take the highest number among a worker's queues.
+        It is also outdated if the loading state of the job processes has changed, or if it reported more timed-out
+        threads or more slots than the worker has now. Reporting too few slots is harmless, because readers take the
+        highest number among a worker's queues.
         """
         if self._reported_loads != self._load_report() or self._reported_concurrency > self._concurrency():
             return True

@@ -56,9 +56,9 @@ class LapseSweep:
         )
         self._default_call = self._build()
         self.reprieve_ends: float | None = None
-        """When the expired leases that a sweep has given more time will expire again, on the event loop's clock.
+        """When to sweep again because a sweep has given expired leases a little more time, on the event loop's clock.
 
-        None once a later sweep has run.
+        None if no such extension is outstanding.
         """
 
     async def run(self, conn: AsyncConnector) -> None:
@@ -67,7 +67,10 @@ class LapseSweep:
             pass
 
     def call(self) -> Call[Recovery]:
-        """Return the sweep call. It exempts this consumer's jobs whose renewal is overdue, as after an outage."""
+        """Return the call that sweeps for expired leases.
+
+        The call spares this consumer's own jobs, which are still running even if an outage has delayed their renewal.
+        """
         soon = monotonic() + self._lease_s / 3
         held = [
             active.job

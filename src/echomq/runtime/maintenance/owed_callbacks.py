@@ -1,6 +1,7 @@
 """Enqueues the callbacks of jobs that died while no worker was running them (docs/protocol.md).
 
-An entry is removed atomically with enqueuing its callback, so workers can do this concurrently and crash at any point.
+Such a job leaves an entry in the queue's `owed` key. The entry is removed atomically with enqueuing the callback, so
+workers can do this concurrently and crash at any point.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
 
 BATCH: Final = 100
-"""How many entries are processed per round."""
+"""How many dead jobs' callbacks are read and enqueued at a time."""
 
 CallbackMaker = Callable[[OwedCallback], Callback | None]
 """Builds a dead job's callback, or returns None if it has none."""
@@ -46,7 +47,8 @@ async def _callback_for(
     try:
         owed = OwedCallback.of(entry)
         callback = make_callback(owed)
-        # If the entry holds only the job's name, read the whole payload from the dead job.
+        # The entry in `owed` may hold only the job's name. If it doesn't include the job's `on_dead` callback, read the
+        # whole payload from the dead job's row.
         if callback is not None and b'"on_dead":' not in owed.payload:
             return make_callback(replace(owed, payload=await conn.run(callbacks.dead_payload(queue, owed))))
         return callback

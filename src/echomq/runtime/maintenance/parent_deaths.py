@@ -27,10 +27,13 @@ from echomq.runtime.periodic_loop import error_line, log
 from echomq.wire import AsyncConnector
 
 BATCH: Final = 100
-"""Rows read per round."""
+"""The maximum number of job rows to read in one round trip."""
 
 _SKEW_MS: Final = 1_000
-"""The allowed clock skew between nodes. A parent that died longer than this before its child was already dead."""
+"""The allowed clock skew between nodes, when comparing the death of a child with that of its parent.
+
+If the parent died earlier than the child by more than this, the child cannot have caused its death.
+"""
 
 _FIELDS: Final = ("state", "last_error", "died_ms", "parent", "parent_queue")
 
@@ -58,14 +61,17 @@ class _Cause:
 
 @dataclass(frozen=True, slots=True)
 class _Lookup:
-    """A row to read: that of a job already reported dead or, if `cause` is set, of a parent that may have died."""
+    """A job whose row must be read in order to follow a death up through a flow.
+
+    Without `cause`, the job is known to be dead. With `cause`, it is a parent that may have died because of that child.
+    """
 
     queue: str
     job: str
     level: int = 0
     cause: _Cause | None = None
     notice: tuple[str, str, bytes] | None = None
-    """The queue, parent and error of the notice that was delivered."""
+    """The parent's queue, the parent's id and the error, if this job's death was delivered in a parent notice."""
 
 
 class ParentDeaths:
@@ -84,12 +90,15 @@ class ParentDeaths:
         return bool(self._waiting)
 
     def child_died(self, *job_ids: str) -> None:
-        """Record jobs whose own deaths have been reported."""
+        """Note jobs that have died and been reported, so that `report` checks whether their parents died with them."""
         if self.watch.observers:
             self._waiting.extend(_Lookup(self.queue, job_id) for job_id in job_ids)
 
     def delivered(self, queue: str, entry: bytes) -> None:
-        """Record an outbox notice that reached its parent. Only the process that removed the entry may call this."""
+        """Note a parent notice that was delivered from the outbox, so that `report` checks whether the parent died.
+
+        Only the process that removed the notice from the outbox may call this, so that a death is reported only once.
+        """
         if self.watch.observers:
             call = flows.deliver(entry)
             match call.args:
@@ -135,7 +144,8 @@ class ParentDeaths:
             queue, parent_id, notice_error = lookup.notice
             self._waiting.append(_Lookup(queue, parent_id, lookup.level + 1, _Cause(lookup.job, died_ms, notice_error)))
         elif parent is not None and parent_queue is None and lookup.level < flows.MAX_LEVELS:
-            # A parent in another queue is reported by the process that delivers the notice.
+            # Check the parent next, since it is in the same queue. A parent in another queue is reported instead by the
+            # process that delivers the parent notice.
             parent_id = check_job(parent.decode())
             self._waiting.append(_Lookup(lookup.queue, parent_id, lookup.level + 1, _Cause(lookup.job, died_ms)))
 

@@ -24,7 +24,10 @@ _MIN_SCHEDULES: Final = 50
 _MAX_PREPARED: Final = 5_000
 _MAX_TEMPLATE_BYTES: Final = 2_000
 _VALID_MS: Final = 1_000
-"""How long after its due time a prepared call may be sent. A later run may need `catch_up`, which the call ignores."""
+"""How long after its due time a prepared call to fire a schedule may still be sent.
+
+After that, the schedule's `catch_up` option may apply, which a prepared call does not take into account.
+"""
 
 
 class _Fire(NamedTuple):
@@ -44,7 +47,7 @@ class PreparedFires:
         self._fires: deque[_Fire] = deque()
         self._span = (0, 0)
         self._pages: deque[int] = deque()
-        """The offset of each unread page of the schedules that are due in `_span`."""
+        """The offsets of the pages of schedules that have yet to be read, among those due in the time range `_span`."""
 
     async def step(self, conn: AsyncConnector, now_ms: int) -> bool:
         """Prepare some of the schedules that are due within `LEAD_MS`, and return whether there are more."""
@@ -81,7 +84,10 @@ class PreparedFires:
 
 
 def _can_prepare(due: CronDue) -> bool:
-    """Whether a schedule's template is small, and it isn't due a second time while its prepared call is valid."""
+    """Whether the call that fires this schedule can be built in advance.
+
+    The schedule's payload must be small, and it must not be due again within `_VALID_MS`.
+    """
     found = due.entry.definition
     return (
         found is not None and len(found.template) <= _MAX_TEMPLATE_BYTES and (found.every_ms or _VALID_MS) >= _VALID_MS

@@ -24,7 +24,10 @@ from echomq.wire import AsyncConnector
 
 _LEAP_MS: Final = 10_000
 _WATCH_S: Final = 600.0
-"""How long after a forward jump of the server's clock even an idle queue reads the clock at every beat."""
+"""How long to keep reading the server's clock at every beat after it has jumped forward, even on an idle queue.
+
+The clock may jump back, and the schedules' next runs then need correcting.
+"""
 
 
 class ScheduleReview:
@@ -93,7 +96,10 @@ class ScheduleReview:
         return moved
 
     def _correct(self, name: str) -> Plan[bool]:
-        """Correct one schedule. Return True also if another process has just changed it."""
+        """Correct a schedule's stored next run if it is wrong, and return whether it was wrong.
+
+        The result is True even if the write has no effect because another process has just changed the schedule.
+        """
         store = self._store()
         records: ScheduleRecords = yield store.look(name)
         if (stored := records.entry) is None or store.is_outdated():

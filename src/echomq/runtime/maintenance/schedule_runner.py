@@ -74,8 +74,8 @@ class ScheduleRunner:
     async def fire(self, conn: AsyncConnector, now_ms: int) -> int:
         """Fire the schedules due at `now_ms`, and return how many advanced, here or in another process.
 
-        A schedule that cannot fire is logged once. It does not block the other schedules, because each read is enlarged
-        by the number of such schedules, up to 1,000.
+        A schedule that cannot fire is logged once, and stays due. So that such schedules don't crowd out the others,
+        each read of due schedules asks for one more per such schedule, up to 1,000 more.
         """
         moved = await self._fire_prepared(conn, now_ms)
         for _ in range(_MAX_READS):
@@ -178,9 +178,9 @@ def _name(due: Due | CronDue) -> str:
 
 
 def _latest_interval(due: Due, now_ms: int) -> tuple[int, int] | None:
-    """Return the previous and the latest due scheduled time of a fixed-period schedule.
+    """Return the interval of a fixed-period schedule's latest due run: the scheduled time before it, and its own.
 
-    Return None if the score is not a timestamp.
+    Return None if the schedule's stored due time is not a timestamp.
     """
     if not (due.score.isascii() and due.score.isdigit()) or due.every_ms < 1:
         return None

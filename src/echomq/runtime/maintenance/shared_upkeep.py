@@ -64,7 +64,10 @@ class SharedUpkeep:
         return now < self.until - _TIMER_TOLERANCE * self._beat_s
 
     def announce(self, conn: AsyncConnector, began_at: float, workers: int) -> bool:
-        """Announce a beat that left nothing to do, if the queue has enough `workers`. Return True if announced."""
+        """Tell the other workers that this worker's beat left nothing to do, so that they can skip their beats.
+
+        Nothing is sent if the queue has only a few `workers`. Return whether the announcement was sent.
+        """
         if workers <= FEW or not self.is_subscribed or self.is_done(began_at):
             return False
         self.until = began_at + _ANNOUNCER_DELAY * self._beat_s

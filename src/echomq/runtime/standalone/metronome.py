@@ -171,7 +171,8 @@ class Metronome(Loop):
         if (hint := self._hint_ms) is None:
             return
         if next_ms is not None and next_ms <= hint:
-            # The timer fires no later than the time that a claim reported, so that time can be forgotten.
+            # `_hint_ms` is when a consumer's claim said to try again. The timer fires no later than that, so the hint
+            # is no longer needed.
             self._hint_ms = None
         elif hint <= now_ms:
             self._hint_ms = None
@@ -225,8 +226,9 @@ class Metronome(Loop):
     def answered(self, member: PoolMember, *, found: bool, next_ms: int | None = None) -> None:
         """Record the result of a claim, and wake the next consumer if there may be more jobs.
 
-        An empty claim clears the wakes and returns the next time at which a claim may succeed (protocol §12.2). The
-        pool must remember that time: it may be a new due time, or the end of a rate window, which nothing else reports.
+        A claim that finds no job clears the queue's wakes, and returns `next_ms`: the next time at which a claim may
+        succeed (protocol §12.2). The pool must wake a consumer at that time, because it may be a new due time or the
+        end of a rate window, which nothing else reports.
         """
         if next_ms is not None and all(
             known is None or next_ms < known for known in (self._timer.next_ms, self._hint_ms)

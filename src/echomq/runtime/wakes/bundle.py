@@ -33,7 +33,10 @@ from echomq.wire import AsyncConnector
 from echomq.wire.outage import is_outage
 
 MAX_FEW: Final = 8
-"""The most queues for which a bundle makes extra calls, or opens a connection per queue, to start jobs promptly."""
+"""A worker with at most this many queues spends more resources on starting jobs promptly.
+
+Its bundle makes extra calls, or opens a connection per queue, which would cost too much with more queues.
+"""
 
 BUNDLE_SIZE: Final = 128
 """The maximum number of queues per bundle, unless that would need more than `MAX_BUNDLES` bundles.
@@ -95,10 +98,10 @@ class BundleMember(WakeSource):
             asyncio.get_running_loop().call_soon(self._conn.flush)  # in one write with the other queues' calls
 
     def should_merge(self, now: float) -> bool:
-        """Return True at most once every `_MERGE_EVERY_S`, to merge two batches of jobs into one round trip.
+        """Return whether to delay settling finished jobs briefly, to share a round trip with the jobs just claimed.
 
-        Another queue's claim splits the slots into two batches. Without overlapping round trips, the batches would
-        alternate forever, each with a separate round trip.
+        After another queue has used some of the slots, this queue's jobs start and finish in two separate groups. The
+        groups would alternate forever, each with its own round trip. So merge them, at most every `_MERGE_EVERY_S`.
         """
         if now < self._merge_at:
             return False
@@ -190,11 +193,15 @@ class QueueBundle:
         return [self.wait.block(parked), self.wait.poll(conn)]
 
     async def _can_wait_together(self, conn: AsyncConnector) -> bool:
-        """Return whether one call may name all the wake lists. A sharded service may look like a single server."""
+        """Return whether one call may name the wake lists of all the queues.
+
+        This is tested with a real call, because a sharded service may look like a single server.
+        """
         if conn.is_cluster:
             return False
         try:
-            await conn.run(take_wakes(self._wake_lists))  # no wake is missed: each consumer begins with a claim
+            # This consumes any pending wakes, which is harmless because each consumer begins with a claim.
+            await conn.run(take_wakes(self._wake_lists))
         except ServerError as error:
             if is_outage(error):
                 raise
@@ -219,7 +226,7 @@ class QueueBundle:
         while True:
             await self._wait_for_beat(loop.time())
             now = loop.time()
-            # Send the heartbeat early rather than late.
+            # Include the heartbeat in this beat if it will be due soon, or during the beats that this worker will skip.
             heartbeat = max(now + BEAT_MS / 2_000, self._upkeep.until) >= heartbeat_at
             try:
                 for queue, sleeper in list(self.sleepers.items()):
@@ -240,7 +247,8 @@ class QueueBundle:
                 if heartbeat:
                     heartbeat_at = loop.time() + HEARTBEAT_S
                 if checks.under_way:
-                    # Wait for replies to the per-queue calls; if any is missing, the beat is not announced.
+                    # Give the per-queue calls a moment to return. If any is still unanswered, its queue may have work,
+                    # so the other workers are not told to skip their beats.
                     await asyncio.sleep(BEAT_MS / 10_000)
                 if not self._may_have_work:
                     workers = max((sleeper.heartbeat.workers for sleeper in self.sleepers.values()), default=0)
@@ -250,7 +258,8 @@ class QueueBundle:
         if self._upkeep.is_done(now):
             await asyncio.sleep(self._upkeep.until - now)
         else:
-            # The next tick is less than a beat away, even if this worker took over the upkeep between two ticks.
+            # Pass a small `least`, so that the wait lasts at most about one beat, even if this worker has taken over
+            # the upkeep between two ticks.
             await next_tick(BEAT_MS / 1_000, least=0.05)
             if self._is_contended():
                 await asyncio.sleep(BEAT_MS / 4_000)  # let jobs that are due at the same time start first
@@ -267,6 +276,6 @@ class QueueBundle:
         for index, need in needs:
             if (sleeper := self.sleepers.get(queues[index])) is not None:
                 sleeper.on_need(need)
-                # Check the wake list too: if a notification was lost, the next one is sent only after the list is
-                # emptied.
+                # This queue may have work that no wake announced, so check its wake list too. If a pub/sub notification
+                # was lost, no further notification is sent until that list has been emptied.
                 self.wait.check(keys(queues[index]).wake)

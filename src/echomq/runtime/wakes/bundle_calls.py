@@ -50,8 +50,8 @@ class BundleCalls(Generic[T]):
         try:
             self._on_result(names, await self._conn.run(call))
         except ServerError as error:
-            # A sharded service may look like a single server, and a user may be denied access to just one of the
-            # queues.
+            # Switch to a call per queue if the server refuses one call for all. A sharded service may look like a
+            # single server, and a user may be denied access to just one of the queues.
             self.are_separate = refusal_of(error) in {Refusal.CROSS_SLOT, *DENIED}
             if not self.are_separate:
                 if not error.passes:

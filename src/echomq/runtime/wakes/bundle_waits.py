@@ -34,7 +34,10 @@ _POLL_EACH_S: Final = 0.002
 
 _SHORT_BLOCK_S: Final = 1.0
 _SHORT_BLOCK_FEW_S: Final = 0.05
-"""The BLPOP timeout while some queues are left out of it."""
+"""The BLPOP timeout while the BLPOP doesn't cover all of the bundle's queues.
+
+It is short, because the missing queues can be added only to the next BLPOP.
+"""
 
 _RETRY_S: Final = 0.5
 
@@ -87,9 +90,10 @@ class JointWait(BundleWait):
         self._are_few = are_few
         self._poll_s, self._short_block_s = (POLL_FEW_S, _SHORT_BLOCK_FEW_S) if are_few else (POLL_S, _SHORT_BLOCK_S)
         self._next_block: dict[str, None] = {}
-        """The lists for the next BLPOP: the wanted lists, and those whose consumer will probably listen again soon.
+        """The wake lists that the next BLPOP will wait on, in order.
 
-        The latter are the lists whose consumer is claiming after a wake.
+        These are the lists whose consumers are listening, and also those whose consumers are claiming after a wake and
+        so will probably listen again soon.
         """
         self._blocked: frozenset[str] = frozenset()
         self._can_block = asyncio.Event()
@@ -131,7 +135,7 @@ class JointWait(BundleWait):
                 await asyncio.sleep(BLOCK_S if self._is_refused else _RETRY_S)  # polling covers this pause
 
     async def poll(self, conn: AsyncConnector) -> None:
-        """Poll the wanted lists that the BLPOP does not cover."""
+        """Poll the wake lists whose consumers are listening, but which the current BLPOP does not cover."""
         calls = BundleCalls(conn, self._on_polled)
         while True:
             await self._must_poll.wait()

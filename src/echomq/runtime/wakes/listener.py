@@ -150,7 +150,7 @@ class WakeListener:
             except EchoMQError as error:
                 failures += 1
                 if failures == 1:
-                    # A wake may have been lost with the connection.
+                    # A wake may have been lost with the connection, so act as if one had arrived.
                     log.info("%s: the parked connection was lost (%s); listening again", self._queue, one_line(error))
                     self._on_wake()
                 else:
@@ -160,7 +160,10 @@ class WakeListener:
             failures = 0
 
     def _on_reply(self, wake: Reply) -> None:
-        """Call `on_wake` while the BLPOP's reply is parsed, so that the claim is sent before any task runs."""
+        """Handle the BLPOP's reply by calling `on_wake` directly from the reply parser.
+
+        The consumer's claim is then sent at once, without waiting for any task to be scheduled.
+        """
         if wake is not None:
             self._wanted.clear()
             self._on_wake()

@@ -53,10 +53,13 @@ class WakeSource(ABC):
     runs_timer = False
     """Whether the source waits for due times and promotes jobs, instead of the consumer."""
     slot_wait_s = 0.0
-    """How long a promotion may wait for a shared slot, to share its round trip with the claim."""
+    """How long the consumer may delay promoting due jobs while no shared slot is free.
+
+    Once a slot is free, one round trip can both promote and claim the jobs.
+    """
     keeper: LeaseKeeper | None = None
     threads: ThreadPool | None = None
-    """A thread pool that is shared with other consumers, like `keeper`. If either is None, the consumer creates one."""
+    """A thread pool that is shared with other consumers. If this or `keeper` is None, the consumer creates its own."""
 
     _conn: AsyncConnector
 
