@@ -28,6 +28,7 @@ def check_keywords(
             near = get_close_matches(keyword[:MAX_CHARS], known, n=1)
             hint = f"did you mean {near[0]}?" if near else f"it takes {', '.join(known)}"
             hint = (hints or {}).get(keyword, hint)
-            if "max_attempts" in known:  # only the options of a job or a send include `max_attempts`
+            # `known` lists the options of a job or a send, for which some wrong keywords have special advice.
+            if "max_attempts" in known:
                 hint = keyword_advice(keyword) or hint
             raise TypeError(f"{what}() got an unexpected keyword argument {keyword!r:.200}; {hint}")

@@ -30,8 +30,8 @@ class WorkerLog:
 class _RootHandlers(list[logging.Handler]):
     """A handler list that looks empty to `basicConfig`, which does nothing if the root logger has handlers.
 
-    A list that really was empty would make `logging.info` call `basicConfig` too. Patching `basicConfig` would miss the
-    modules that have already imported it by name.
+    It looks empty to no other caller, because `logging.info` would call `basicConfig` itself if it found no handlers.
+    Patching `basicConfig` instead would miss the modules that have already imported it by name.
     """
 
     def __init__(self, own: WorkerLog) -> None:

@@ -90,9 +90,10 @@ class BatchingHandler(logging.StreamHandler[TextIO]):
 
 
 def only_reader(logger: logging.Logger, level: int) -> BatchingHandler | None:
-    """Return the `BatchingHandler` for the logger's records if no other code could see them, or else None.
+    """Return the `BatchingHandler` if it is the only code that would see this logger's records, or else None.
 
-    Such code is another handler, a filter, a formatter, a record factory, or a patch of `Logger`, as Sentry's is.
+    Records could also be seen by another handler, a custom filter, formatter or record factory, or a patched `Logger`
+    method, such as Sentry installs.
     """
     kind = type(logger)
     for method in (kind.makeRecord, kind.handle, kind.callHandlers):

@@ -51,7 +51,10 @@ class LocalCalls:
         args: tuple[object, ...],
         kwargs: dict[str, object],
     ) -> Outcome:
-        """Run a job as a coroutine that waits for its batch call. Middleware wraps the wait, which has no timeout."""
+        """Run one job of a batch function, as a coroutine that waits for the call that processes its item.
+
+        The job's middleware runs around that wait. The timeout applies to each call, not to the wait.
+        """
         host, member = self._host, Member(run, current.get(None), run.timeout_ms, child_results)
         run.timeout_ms, run.call = None, (args, kwargs)
         context = middleware = None

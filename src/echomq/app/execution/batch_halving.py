@@ -59,7 +59,10 @@ class Member:
             self.answer.set_result((value, _user_traceback(value) if is_error(value) else None))
 
     def refuse(self, outcome: Outcome) -> None:
-        """End the job's wait without a call. The job raises `Snooze`, which middleware does not count as a failure."""
+        """Remove the job from its batch, to be settled with `outcome`.
+
+        The job's waiting coroutine raises `Snooze`, so that its middleware does not see a failure.
+        """
         if self.was_called and isinstance(outcome, OutsideHours):
             outcome = replace(outcome, has_started=True)
         self.refusal = outcome
@@ -167,8 +170,8 @@ class RunningBatch:
     def _fail_remaining(self, error: BaseException) -> None:
         """Fail the batch's remaining jobs with `error` without calling the function, because an outage is assumed.
 
-        Jobs that the error would make dead or stalled are exempt. That depends only on the exception class, so one pass
-        per class is enough.
+        Jobs that the error would make dead or stalled are not failed here, and stay in the batch. Which jobs those are
+        depends only on the exception class, so this is done once per class.
         """
         if type(error) not in self._outage_errors and not isinstance(error, JobProcessDiedError):
             self._outage_errors.add(type(error))
@@ -179,8 +182,8 @@ class RunningBatch:
     async def _hand_back(self, *, was_halved: bool) -> None:
         """Return the batch's remaining jobs to their queue without using up an attempt, because the worker is stuck."""
         remaining = _unanswered(self._members)
-        # If halving the batch has not finished any job, still make a call for one job. Otherwise every worker could get
-        # stuck on this batch in turn.
+        # If the batch was halved but none of its jobs has finished, keep one job and call the function for it alone.
+        # Otherwise the same batch could go from worker to worker, and leave each one stuck without making progress.
         last_call = [remaining.pop(0)] if was_halved and len(remaining) == len(self._members) else []
         if remaining:
             log.warning("the worker is stuck, so it hands back %s of %s", counted(len(remaining), "job"), self._name)

@@ -102,7 +102,8 @@ class CallbackFactory:
         own = Callbacks(on_dead=on_dead_of(self._mq)) if job is None else job.defaults.callbacks
         chosen = _choose_callback("on_dead", envelope, own)
         if isinstance(envelope.on_dead, str) and envelope.on_dead != chosen.name:
-            chosen = _CallbackChoice(envelope.on_dead)  # use the callback that the sender's code specified
+            # The sender's code named a different `on_dead` callback than this worker's code. Use the sender's.
+            chosen = _CallbackChoice(envelope.on_dead)
         if chosen.name is None or (job is None and chosen.name == envelope.job):
             return None
         name, call = envelope.job if job is None else job.name, _args_and_meta(job, envelope)
@@ -128,7 +129,10 @@ class CallbackFactory:
         return Forwarded()
 
     def _try_build_callback(self, chosen: _CallbackChoice, record: Success | Failure) -> Callback | None:
-        """Build a callback that receives `record`. If the payload is too large, omit the arguments and the result."""
+        """Build the callback job whose argument is `record`. If that fails, log the error and return None.
+
+        If the payload is too large, the finished job's arguments and result are left out of `record`.
+        """
         if (name := chosen.name) is None:
             return None
         try:
@@ -147,7 +151,8 @@ class CallbackFactory:
             return None
 
     def _build_callback(self, name: str, given: Any, record: Success | Failure) -> Callback:
-        mq, job = self._mq, self._jobs.get(name)  # if unknown here, another worker may have it, as in a rolling deploy
+        # `job` is None if this app lacks the callback's function. Another worker may have it, as in a rolling deploy.
+        mq, job = self._mq, self._jobs.get(name)
         if given is None:
             given = NO_OPTIONS if job is None else job.defaults.sends
         options = given if isinstance(given, SendOptions) else stored_options(given)

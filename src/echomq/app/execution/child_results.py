@@ -59,7 +59,10 @@ class ChildResults:
         return run(*call)
 
     def as_read(self) -> tuple[list[Any], dict[str, Any]]:
-        """Return a fresh JSON copy of the arguments, with the children's results, for repeating a batch call."""
+        """Return a fresh copy of the arguments as JSON values, with the children's results filled in.
+
+        A batch call that is repeated needs this copy, because the earlier call may have changed the arguments.
+        """
         args, kwargs = msgspec.json.decode(self._arguments_json)
         return args, kwargs
 

@@ -33,7 +33,10 @@ def is_set_up() -> bool:
 
 
 def call_with_connections(function: Callable[[], T]) -> T:
-    """Call a blocking function that a coroutine job has handed to another thread, such as a plain hook."""
+    """Call a blocking function, and close this thread's broken and expired connections before and after it.
+
+    This is for functions that a coroutine job runs in another thread, such as plain hooks.
+    """
     if not is_set_up():
         return function()
     with in_thread():
@@ -162,7 +165,7 @@ def _as_if_committed(connection: Any) -> Generator[None]:
         with import_module("django.test").TestCase.captureOnCommitCallbacks(using=connection.alias, execute=True):
             yield
     finally:
-        # Or else a `captureOnCommitCallbacks` around the drain would run the callbacks again.
+        # Remove the callbacks that have run, or a `captureOnCommitCallbacks` around the drain would run them again.
         del connection.run_on_commit[before:]
 
 

@@ -29,14 +29,17 @@ class Host:
     """The host's own middleware, which runs inside the app's."""
     has_server: bool = True
     is_job_process: bool = False
-    """Whether this is a job process, whose worker handles callbacks, postponing and plain functions' timeouts."""
+    """Whether the host is a job process.
+
+    A job process leaves it to its worker to create callbacks, postpone jobs and time out plain functions.
+    """
 
     # The threads, batches and processes in which jobs run
     side_threads: SideThreads
     batch_threads: SideThreads = field(default_factory=lambda: SideThreads(most=10_000, name="echomq batch"))
     """The threads for plain batch functions. In practice the `calls` option and `MAX_TIMED_OUT` limit their number."""
     in_threads: set[object] = field(default_factory=set[object])
-    """Has an entry for each call of a plain function that has not returned."""
+    """The calls of plain (non-async) job functions that are still running in threads."""
     batches: Batches = field(default_factory=Batches)
     pool: ProcessPool | None = None
     """The pool of job processes. If None, every job runs in this process."""

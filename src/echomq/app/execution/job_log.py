@@ -94,7 +94,8 @@ class JobLog(BatchReporter):
         return log.isEnabledFor(logging.INFO) or log.disabled
 
     def _write(self, level: int, queue: str, end: End, ended: list[ActiveJob]) -> None:
-        if log.disabled:  # a job has reconfigured logging, as database migrations do
+        if log.disabled:
+            # A job has reconfigured logging, as database migrations do, and that has disabled this logger.
             enable_loggers()
         if not log.isEnabledFor(level):
             return

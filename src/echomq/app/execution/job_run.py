@@ -139,7 +139,10 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         args: tuple[object, ...],
         kwargs: dict[str, object],
     ) -> Outcome:
-        """Call and await `function` inside the job's middleware and timeout, which both need `context` to be given."""
+        """Call and await `function` inside the job's middleware and timeout, and return the outcome.
+
+        `context` may be None only if the job has neither middleware nor a timeout.
+        """
         limit, self.call = None, self.call or (args, kwargs)
         if context is not None:
             context.enter(self.timeout_ms)

@@ -101,13 +101,17 @@ class Isolation:
         elif not has_waited:
             log.info("%s; it waits in the queue, because recovered jobs leave one place to the others", why)
         waiting[queue, job.id] = job
-        # Each time a postponed job comes back, it costs a claim. So stagger the delays, and lengthen them while the
-        # running jobs are slow.
+        # The worker has to claim a postponed job again each time its delay ends. To keep such claims rare, the delay
+        # grows with the number of waiting jobs, and with how long the most recently started stalled job has been
+        # running.
         busy_s = monotonic() - self._running[-1][0].claimed_at
         return Later(int(min(max(_MIN_WAIT_S, busy_s / 4, len(waiting) * _SPACING_S), _MAX_WAIT_S) * 1_000))
 
     def call_back(self, conn: AsyncConnector) -> None:
-        """Make one postponed job pending for each free turn. The calls join the round trip that is being sent."""
+        """Make as many postponed stalled jobs pending as may now run, without waiting for their delays to end.
+
+        The commands are added to the round trip that the worker is about to send.
+        """
         if not self._running and not self._waiting[True] and not self._waiting[False]:
             return
         for alone, waiting in self._waiting.items():
@@ -132,9 +136,9 @@ class Isolation:
 
 
 async def check_before_process(job: JobFunction[..., Any], queue: str, active: CancelToken | None) -> Later | None:
-    """Check a job once its process is ready, and return an outcome if it must not start.
+    """Make the last checks before a job is sent to a job process, and return an outcome if it must not start.
 
-    If the job runs alone, record that on the server.
+    If the job runs alone because it has stalled, record that on the server, so that a further stall counts against it.
     """
     if not isinstance(active, ActiveJob):
         return None

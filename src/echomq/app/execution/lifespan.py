@@ -247,7 +247,10 @@ class Lifespan:
 
 
 def needs_of(job: JobFunction[..., Any]) -> str | None:
-    """Return the job's name if it has worker-scoped dependencies, which a job process must build first."""
+    """Return the job's name if the job has worker-scoped dependencies, or else None.
+
+    A job process uses the name to build those dependencies before it runs the job.
+    """
     return job.name if job.arguments.needs and any(_worker_scoped(job.arguments.needs.values())) else None
 
 

@@ -83,7 +83,11 @@ class MiddlewareRunner:
         return value
 
     async def leave(self, result: object, error: BaseException | None) -> BaseException | None:
-        """Leave the middleware. Never raises. If an `around` raises a new exception, it is returned for the job."""
+        """Run the `after` or `error` hooks and exit the `around` hooks, innermost first.
+
+        This never raises. If an `around` raises a new exception, that exception is returned, and becomes the job's
+        error.
+        """
         fork_guard.end_if_forked(self._forks)
         raised, cut_short = None, False
         while self._entered:

@@ -89,7 +89,10 @@ class ProcessRuns:
         return True
 
     async def call(self, members: list[Member], _token: RunToken, /) -> Answers:
-        """Run the jobs in one job process, which decodes and batches them again. Each job's answer is its outcome."""
+        """Send the jobs of a batch call to one job process, and return each job's outcome as its answer.
+
+        The process decodes the jobs and collects them into a batch itself.
+        """
         first, claims = members[0].run, list[Claimed]()
 
         async def check() -> Outcomes | None:

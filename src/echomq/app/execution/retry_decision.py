@@ -67,7 +67,10 @@ def _cancelled(error: Exception) -> Outcome:
 
 
 def _dead_outcome(reason: str, error: Exception) -> Bury:
-    """Return the outcome of a job that ended itself. It has a traceback only if `error` was raised `from` a cause."""
+    """Return the outcome that makes a job dead after it has discarded or cancelled itself.
+
+    The stored error includes a traceback only if `error` was raised `from` another exception.
+    """
     return Bury(reason if error.__cause__ is None else with_traceback(reason, error), error_class=class_path(error))
 
 

@@ -19,9 +19,9 @@ from echomq.runtime.cancellation import RunToken
 
 
 def unless_cancelled(work: Awaitable[Any], token: RunToken | None) -> Awaitable[Any]:
-    """Return `work`, or raise `Cancelled` if the run was cancelled while the job's thread was running.
+    """Return the awaitable that a plain job function returned, or raise `Cancelled` if the run was cancelled.
 
-    At that time there was no task that the cancellation could interrupt.
+    A cancellation that arrived while the function ran in its thread had no task to interrupt, so it is applied here.
     """
     if token is not None and token.reason is not None:
         if inspect.iscoroutine(work):

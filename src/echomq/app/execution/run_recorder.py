@@ -33,9 +33,9 @@ class _Tally:
     run_s: float = 0.0
     max_run_s: float = 0.0
     sample_at: int = 1
-    """The number of the next run whose wait is measured.
+    """The number of the next run for which the time spent waiting in the queue is measured.
 
-    Measuring takes microseconds, so after the first eight runs the gaps between samples grow.
+    Measuring takes microseconds, so after the first eight runs only a sample is measured, with growing gaps.
     """
     sample_gap: int = 1
     not_run: int = 0
@@ -137,8 +137,8 @@ class RunRecorder:
         if not self._counts or end in (None, End.DONE):
             return
         if end not in (End.FAILED, End.DEAD, End.LAPSED):
-            # This run is not counted. Still record the wait, because only a job's first run knows how long the job
-            # waited to start.
+            # The run neither completed nor failed (it snoozed, for example), so the history does not count it. Still
+            # record how long the job waited to start, because that is known only in its first run.
             if isinstance(run, Run) and active.job.attempts == 1:
                 self._tallies[run.job.name].add_wait(run, self._now_ms(self._queue))
             return

@@ -71,9 +71,9 @@ class StartRules:
     def check_again(self, run: Run, token: CancelToken | None, *, was_called: bool) -> Outcome | None:
         """Repeat the checks after a job has waited for its batch. Return an outcome if the job may no longer start.
 
-        The job may have expired, left its hours, lost its lease or had its lane paused. A job that `was_called` has
-        already started, so a pause doesn't stop it from being retried in half a batch. Otherwise its failures would
-        never be counted.
+        The job may have expired, left its hours, lost its lease or had its lane paused. The pause is ignored if
+        `was_called` is set, which means that the job was in a failed call that is being repeated in halves. Such a job
+        has already started, and if a pause returned it to its queue, its failure would never be counted.
         """
         if isinstance(token, ActiveJob) and token.lease_ends <= monotonic():
             return not_begun(token)
@@ -109,7 +109,8 @@ class StartRules:
         if envelope.job in self._host.set_aside:
             return SET_ASIDE
         if is_ordered(claimed) and (expired := self._check_expiry(queue, envelope)):
-            return expired  # otherwise the job would keep blocking its lane
+            # Don't postpone an expired job of an ordered lane, because it would keep blocking the lane.
+            return expired
         why = f"unknown job {cut(envelope.job)!r}; this worker knows: {nearest(envelope.job, self._mq.names)}"
         why += "; if its module is missing, name it in EchoMQ(imports=[...]) or with --import"
         if envelope.slot_ms is not None:

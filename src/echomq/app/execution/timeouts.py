@@ -29,8 +29,9 @@ STILL_IN_THREAD: Final = "its function still runs in its thread, which nothing c
 class Limit:
     """Like `asyncio.timeout`, but it reads the timeout from a job's context, where the job may extend it.
 
-    If the task ignores the cancellation, the worker abandons the job `active`, with the outcome that `late` returns.
-    Nothing is abandoned if `active` is None, as in a test's eager mode, because no runner awaits the task then.
+    If the task ignores the cancellation, the worker stops waiting for it, and settles the claimed job (`active`) with
+    the outcome that `late` returns. That doesn't happen if `active` is None, as in a test's eager mode, where no worker
+    awaits the task.
     """
 
     __slots__ = (
@@ -65,7 +66,7 @@ class Limit:
         self._deadlines.watch(self, self._began + self._ms / 1_000, self._expire)
 
     def stop(self, error: BaseException | None) -> None:
-        """Raise `TimeoutError` if the job's `error` is the cancellation that this limit has caused."""
+        """Stop the timer. If `error` is the cancellation that this timeout caused, raise `TimeoutError` instead."""
         self._deadlines.drop(self)
         if self.expired and self._task.uncancel() <= self._cancelling and type(error) is asyncio.CancelledError:
             raise TimeoutError from error
@@ -89,9 +90,10 @@ class Limit:
 
 
 def take_over_from_thread(context: JobContext, token: CancelToken) -> Limit | None:
-    """Apply the rest of the job's timeout to the current task, which the job's thread is waiting for.
+    """Start a timeout for the coroutine that a plain job function returned, with the time that the job has left.
 
-    The thread's own timeout is extended, so that it expires only if the task ignores its cancellation.
+    The coroutine runs in the current task while the job's thread waits for it. The thread's own timeout is extended, so
+    that it expires only if the task ignores its cancellation.
     """
     if context.limit_ms is None or context.deadline is None:
         return None

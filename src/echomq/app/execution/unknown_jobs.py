@@ -15,7 +15,10 @@ from echomq.protocol.backoff import Exponential, delay_ms
 PATIENCE_S: Final = 300.0
 _BACKOFF: Final = Exponential(base=1_000, cap=60_000)
 _MAX_ATTEMPTS: Final = 1_000
-"""Give up after this many claims, even if workers restart too often to remember the job."""
+"""An unknown job is marked dead after this many claims.
+
+The time limit alone is not enough, because a worker that restarts forgets when it first saw the job.
+"""
 _MAX_REMEMBERED: Final = 10_000
 
 IMPORTERS: Final[list[Callable[[str], None]]] = []

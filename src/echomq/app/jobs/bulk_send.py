@@ -102,7 +102,10 @@ class BulkSend:
             yield sends, payloads
 
     def record(self, batch: Sent) -> None:
-        """Record a finished batch. A job that failed keeps the id that it was sent with."""
+        """Collect the handles and errors of a batch that the server has answered.
+
+        A job that was not accepted also gets a handle, with the id that it was sent with.
+        """
         mq, handles, admitted = self._mq, self._jobs, Admission.ADMITTED
         for job, job_id, answer in zip(*batch, strict=True):
             if type(answer) is Admission:  # an inlined `handle_of`; calling it would slow a bulk send by 10%

@@ -15,7 +15,8 @@ F = TypeVar("F", bound=Callable[..., object])
 is_cleaning_up: Final = ContextVar("echomq_is_cleaning_up", default=False)
 """Whether the job called `step` or a similar method while an exception was being handled, in `except` or `finally`.
 
-This is recorded at call time, because the coroutine may start in another task, where no exception is being handled.
+This is recorded when the method is called, not when its coroutine starts. The coroutine may start in another task,
+where no exception is being handled.
 """
 
 

@@ -104,7 +104,9 @@ class MemoCursor(Cursor[T]):
             self._value = value
             saves.clear()
             return
-        yield from memo.ask()  # raises if the run lost its lease or was cancelled, which causes a rollback
+        # The save is written only after the commit, but refresh the run's status now. If the run has lost its lease or
+        # was cancelled, `save` then raises inside the transaction, which rolls it back.
+        yield from memo.ask()
         if saves and saves[-1].transactions == transactions:
             saves.pop()
         saves.append(_Uncommitted(transactions, value, data))

@@ -82,7 +82,10 @@ class Group(Generic[R_co]):
 
 
 def _waits_for_other_member(member: Flow[Any]) -> bool:
-    """Whether a job in this group member waits for a shared child that belongs to another member."""
+    """Whether a job in this member of a group waits for a child that is part of another member.
+
+    When several jobs wait for the same child, only the first of them has it in `children`.
+    """
     sharing = [node for node in member.nodes() if shared_by(node)]
     return bool(set(map(shared_by, sharing)) - {shared_by(node) for node in sharing if node.children})
 
@@ -273,7 +276,9 @@ def _with_children(parent: Flow[R], children: tuple[Flow[Any], ...]) -> Flow[R]:
             f"{call_text(call)} would replace the arguments of another flow's last job, but not the jobs before that: "
             "leave out debounce(...) and replace=True"
         )
-    if not children:  # the envelope keeps its placeholders, so the worker fills in empty results
+    # With no children, the call can be sent like an ordinary job. Its payload keeps the placeholders, which the worker
+    # fills with empty results.
+    if not children:
         return Flow(structs.replace(call, takes=()), (), parent.on_death, _is_empty=True)
     return Flow(call, tuple(map(_checked_child, children)), parent.on_death)
 

@@ -136,7 +136,10 @@ def has_ordered_flow(calls: Sequence[Flow[Any]]) -> bool:
 
 
 def as_one(what: str, given: object, mq: Client) -> Planned:
-    """Validate and plan a single call, or a flow that ends in one job. `what` names the caller in error messages."""
+    """Validate a single call, or a flow that ends in one job, and convert it to the `Planned` form for sending.
+
+    `what` names the caller in error messages.
+    """
     if not isinstance(given, Bound | Flow):
         raise InvalidInputError(
             f"{what} takes calls such as send.s(...), and flows that end with one job; not {type(given).__name__}: "
@@ -152,7 +155,10 @@ def as_one(what: str, given: object, mq: Client) -> Planned:
 
 
 def checked_tops(tops: Sequence[Flow[Any]]) -> list[Planned]:
-    """Validate and plan one flow. `tops` is its last job, or the members of the group that it ends with."""
+    """Validate one flow, and convert it to the `Planned` form for sending.
+
+    `tops` holds the flow's last job, or the members of the group that the flow ends with.
+    """
     for top in tops:
         top.check(tops[0].mq)
     return [planned(top) for top in tops]

@@ -72,7 +72,8 @@ class Gather:
         self._numbered: dict[str, Send] = {}
         """Each child's `Send`, keyed by the child's id.
 
-        It is filled only if this run created the ids for all jobs of the children's flows, to keep a lane's order.
+        It is filled only if a child's flow has a job in an ordered lane. This run then creates the ids of all the
+        children's jobs in advance, to keep the lane's order.
         """
 
     def _checked(self, call: CallOrFlow[Any]) -> Flow[Any]:
@@ -109,7 +110,8 @@ class Gather:
         self._children = dict(zip(ids, self._calls, strict=True))
         if self._sent_entry not in memo.entries:
             unsent = ids if recorded is minted else (yield from self._unsent())
-            # A worker older than 0.4 may have sent some children without recording the fingerprints of their calls.
+            # Record the calls' fingerprints only if no child has been sent yet. A worker older than 0.4 may have sent
+            # some children without recording fingerprints.
             if len(unsent) == count and calls_entry not in memo.entries:
                 yield from memo.write(calls_entry, self._calls_form.stored(self._fingerprints())[0])
             yield from self._send(unsent)
@@ -136,9 +138,9 @@ class Gather:
 
     @property
     def _calls_form(self) -> MemoValue:
-        """The encoder and decoder for the calls' fingerprints.
+        """The encoder and decoder for the memo entry that stores the fingerprints (hashes) of the gathered calls.
 
-        It applies the app's codec, because a fingerprint could reveal short arguments.
+        It applies the app's codec, which may encrypt them, because a short argument could be guessed from its hash.
         """
         return MemoValue(f"the calls of {words(self._entry)}", list[str], self._memo.mq.codecs, sys.maxsize)
 
@@ -146,7 +148,11 @@ class Gather:
         return [fingerprint(*(node.parent for node in call.nodes())) for call in self._calls]
 
     def _in_order_of_calls(self, ids: list[str], sent: list[str]) -> list[str]:
-        """Return the id of each call's child, given the fingerprints of the calls that were sent under `ids`."""
+        """Reorder the child ids that an earlier run recorded, to match the order of this run's calls.
+
+        `sent` has the fingerprint of the call that was sent under each id. If the calls have changed, this logs a
+        warning and keeps the order.
+        """
         if (places := paired(sent, self._fingerprints())) is not None:
             return [ids[place] for place in places]
         _log.warning(
@@ -166,7 +172,7 @@ class Gather:
         except ResultError as error:
             why = f"{words(self._entry)}: child {child}: {error}"
             if data.startswith(NOT_KEPT):
-                self._memo.die(why)  # the result was not stored, so a retry can't read it either
+                self._memo.die(why)  # the child's result was not stored, so a retry can't read it either
             self._memo.end(ResultError(why))
 
     def _as_parent(self, children: Iterable[str]) -> flows.Node:
@@ -254,8 +260,9 @@ class Gather:
                 self._memo.die(f"child {child} failed: {status.error}")
             if status.state is State.ABSENT and status.result is None:
                 gone.append(child)
-        # A child that is missing from the server was deleted, unless it has ended and its parent notice is in transit
-        # or has just arrived.
+        # A failed child that is no longer on the server was either deleted, or was retried and has just ended. In
+        # the second case its parent notice is in transit or has just arrived, so rule that out before marking the job
+        # dead.
         reporting = yield from flows.live_children(self._as_parent(gone))
         for child, reason in (
             yield from self._read("failed", [child for child in gone if child not in reporting])

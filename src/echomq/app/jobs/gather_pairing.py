@@ -27,9 +27,10 @@ _encode: Final = msgspec.json.Encoder(order="sorted").encode
 
 
 def fingerprint(*calls: Bound[Any]) -> str:
-    """Hash a call in three parts: its job and arguments; its queue, lane and caller's `meta`; and its lists' order.
+    """Return a call's fingerprint, which consists of three hashes. For a flow, pass all of its calls.
 
-    The last part also covers the unset fields of models. For a flow, pass all of its calls.
+    The first hash covers the job's name and arguments, ignoring the order of lists. The second covers the queue, the
+    lane and the `meta` that the caller gave. The third covers the order of lists and the unset fields of models.
     """
     identity, routing, order = (b"\n".join(part) for part in zip(*map(_parts, calls), strict=True))
     return (

@@ -34,7 +34,7 @@ def job_name(function: Callable[..., object]) -> str:
 
 
 def names_by_path(function: Callable[..., object]) -> list[str]:
-    """Return each name that a function has when its file is imported from one of the folders above it."""
+    """Return every default job name that a function could have, depending on which parent folder is on `sys.path`."""
     file = getattr(sys.modules.get(getattr(function, "__module__", "")), "__file__", None)
     if not isinstance(file, str):
         return []

@@ -50,9 +50,9 @@ T = TypeVar("T")
 _log: Final = logging.getLogger("echomq.worker")
 
 _MAX_STANDING_AGE_S: Final = 0.1
-"""The maximum age of the run's last status from the server before a step must refresh it.
+"""How long a run may rely on the server's last report of its lease and cancellation status.
 
-The process may have been paused and lost its lease in the meantime.
+After that, a new step asks the server again, because the process may have been paused and lost its lease.
 """
 _RETRY_S: Final = 0.2
 
@@ -88,9 +88,9 @@ class Memo:
     # Methods that end the run, or check whether it may continue
 
     def end(self, ending: Outcome | Exception) -> NoReturn:
-        """End the run by raising `Suspended`.
+        """End the run by raising `Suspended`, and store `ending` as the run's outcome or error.
 
-        An error is stored rather than raised, so that the job cannot mistake it for a step's failure.
+        If `ending` is an error, it is not raised here, so that the job cannot mistake it for a step's failure.
         """
         if self._state.ending is None:
             self._state.ending = ending
@@ -111,7 +111,11 @@ class Memo:
         self._state.expect_await((coroutine, subject))
 
     def _check_may_begin(self) -> None:
-        """Fail a run that forgot an `await`, and stop a run that caught the `Discard` from `die` and kept going."""
+        """Check for two mistakes before a step, wait or cursor save: a forgotten `await`, and a swallowed `Discard`.
+
+        A forgotten `await` fails the run. A job that caught the `Discard` from `die` and kept going is stopped, unless
+        it is cleaning up.
+        """
         state = self._state
         state.notice_dropped_calls()
         if state.death is not None and not is_cleaning_up.get():
@@ -161,7 +165,10 @@ class Memo:
             self.end(RELEASED)
 
     def check_may_save(self) -> None:
-        """Refuse to save a cursor once the run is ending, as it is when a wait unwinds through a `finally` block."""
+        """Raise `Suspended` if the run is already ending, so that no cursor is saved.
+
+        This happens when a job saves in a `finally` block while the `Suspended` from a wait is propagating.
+        """
         self._check_may_begin()
         if self._state.ending is not None:
             raise Suspended
@@ -233,13 +240,18 @@ class Memo:
             state.note_failed_step(entry, error)
             raise
         finally:
-            # Don't use `reset`, which would raise for an abandoned coroutine, since that ends in another context.
+            # Don't use `ContextVar.reset`. An abandoned coroutine reaches this line in another context, where `reset`
+            # would raise.
             _enclosing_steps.set(outside)
             state.open.pop(entry, None)
             state.running.pop(entry, None)
 
     def must_ask(self, entry: str | None) -> bool:
-        """Whether to query the server: the memo is not loaded, or `entry` is new and the run's status is stale."""
+        """Whether to query the server before using `entry`.
+
+        That is needed if the memo is not loaded yet, or if `entry` is not recorded and the server's last report of the
+        run's status is too old.
+        """
         state = self._state
         return state.token is None or (
             entry not in self.entries and time.monotonic() - state.asked_at > _MAX_STANDING_AGE_S
@@ -278,8 +290,8 @@ class Memo:
     def receive(self, entry: str, limit_ms: int) -> Plan[bool]:
         """Return True if the signal has arrived, or False if this wait has timed out. Otherwise suspend the job.
 
-        A job may wait for the same signal again after a timeout. The timeout is stored in the entry that senders write,
-        so the next wait first moves the timeout to a separate entry.
+        A job may wait for the same signal again after a timeout. A timeout is recorded in the same memo entry that a
+        sender writes the signal to, so the next wait first moves that record to a separate entry.
         """
         state = self._state
         before = state.timeouts.get(entry, 0)
@@ -356,7 +368,7 @@ class Memo:
             state.token = token
 
     def ask(self, entry: str | None = None) -> Plan[None]:
-        """Ask the server for the run's status (`standing`), unless the last answer is recent or `entry` is recorded."""
+        """Refresh the run's status (lease, cancel request, stopping worker) from the server, if `must_ask` says so."""
         if self.must_ask(entry):
             asked_at = time.monotonic()
             self._note_standing((yield memo.check(self.queue, self.id, self._token)), asked_at)
@@ -394,7 +406,8 @@ class Memo:
         """Record a step's value, and return it as later runs will decode it."""
         data, restored = self.stored(form, value)
         if entry not in self._state.names:
-            return restored  # a dead job's cleanup step that is over the limit on names isn't recorded
+            # The job is dead, and this cleanup step exceeds `MAX_MEMO_NAMES`, so its value is not recorded.
+            return restored
         recorded = yield from self.write(entry, data)
         for transaction in self.open_transactions():
             transaction.listeners[self.id, entry] = partial(_warn_if_rolled_back, self.id, entry)

@@ -34,13 +34,22 @@ _POLL_S: Final = 0.01
 _MAX_ERRORS: Final = 100
 
 _has_failed: Final[ContextVar[object]] = ContextVar("echomq_has_failed", default=None)
-"""Set when a job's function raises. The job's hooks and dependencies see the value, but tasks it started do not."""
+"""A marker that is set when a job's function raises, to detect tasks that outlive the function.
+
+The job's hooks and dependencies see the marker, but tasks that the job started earlier do not.
+"""
 
 _Call: TypeAlias = "tuple[CoroutineType[Any, Any, object], object]"
-"""A coroutine returned to the job by `astep` or the like, and the call's first argument: a name, signal or position."""
+"""A coroutine that `astep` or a similar method returned to the job, paired with that call's first argument.
+
+The argument is a name, a signal or a cursor position.
+"""
 
 _TraceKey: TypeAlias = tuple[int, int, int]
-"""Identifies a traceback without keeping its frames alive: its id, plus its line and instruction, as ids are reused."""
+"""Identifies a traceback without keeping its frames alive.
+
+It holds the traceback's `id()`, and also its line and instruction, because Python reuses the ids of freed objects.
+"""
 
 
 class MemoState:
@@ -66,7 +75,10 @@ class MemoState:
         self.asked_at = 0.0
         """When the request that returned `standing` was sent, in monotonic seconds."""
         self.taken: dict[str, frozenset[str]] = {}
-        """The entries whose names this run has used, each with the steps that enclose it."""
+        """The memo entries of the steps, cursors and waits that this run has used, to detect a name used twice.
+
+        Each entry maps to the steps that enclose it.
+        """
         self.names = set[str]()
         """The entries that count towards `MAX_MEMO_NAMES`."""
         self.own_bytes = 0
@@ -82,7 +94,7 @@ class MemoState:
         self.cleanups: dict[str, frozenset[str]] = {}
         """The steps called in `except` and `finally` blocks, each with the steps that enclose it."""
         self.timeouts: dict[str, int] = {}
-        """How many of this run's waits for each signal have returned None."""
+        """For each signal, how many times this run's `receive` has timed out."""
         self.eager_transactions = set[Transaction]()
         """The Django atomic blocks that the job has opened in eager mode.
 
@@ -101,7 +113,7 @@ class MemoState:
         return round((time.perf_counter() - self._began) * 1_000)
 
     def step_so_far(self, entry: str) -> FailedStep:
-        """Return the `FailedStep` that an unfinished step would have if it failed now."""
+        """Return a `FailedStep` with a step's name, start time and duration so far."""
         now_ms = self.age_ms
         after_ms = self.running.get(entry, now_ms)
         return FailedStep(entry.partition(":")[2], after_ms, now_ms - after_ms)
@@ -136,15 +148,16 @@ class MemoState:
     def _is_unawaited(self, coroutine: CoroutineType[Any, Any, object], subject: object) -> bool:
         """Whether the job never started this coroutine.
 
-        An `astep` that is already recorded is exempt, because it may have been the argument of a step that was skipped.
+        An `astep` whose step is already in the memo doesn't count. It may have been passed to an outer step that was
+        skipped, and so was never meant to be awaited in this run.
         """
         return is_unstarted(coroutine) and not (coroutine.__name__ == "astep" and f"step:{subject}" in self.entries)
 
     def _report_missing_await(self, method: str, subject: object, *, has_returned: bool) -> None:
-        """Fail the run with an error that names the call, since no traceback leads to it.
+        """Fail the run because a call was never awaited. The error names the call, since no traceback points to it.
 
-        If the function has already returned, the job is not retried, since that would repeat its work. An unsaved
-        cursor matters only to a later run, so `asave` gets a warning instead.
+        If the job's function has already returned, the job is marked dead, because a retry would repeat its work. A
+        missing `await` on `asave` only logs a warning, because an unsaved cursor matters only to a later run.
         """
         if method == "asave":
             if not self._has_warned_of_asave:
@@ -244,7 +257,10 @@ class MemoState:
         return next(map(self.step_so_far, reversed(list(self.running))), None)
 
     def warn_of_cleanups(self) -> None:
-        """Before a retry, warn of recorded cleanup steps. They may have undone steps that the retry will skip."""
+        """Before a retry, warn about each recorded step that ran in an `except` or `finally` block.
+
+        Such a step may have undone the work of earlier steps, which the retry will skip because they are recorded.
+        """
         for entry, enclosing in tuple(self.cleanups.items()):
             if entry in self.entries and not any(outer in self.entries for outer in enclosing):
                 _log.warning(

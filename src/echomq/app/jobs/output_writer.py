@@ -28,7 +28,8 @@ _PAUSE_PER_WRITER_S: Final = 0.002
 _LONGEST_PAUSE_S: Final = 0.1
 """The longest pause between writes.
 
-Without a subscriber, the writer pauses to batch items, because a call costs several times as much as an item.
+While no listener is subscribed, the writer pauses to collect more items per write, because a call to the server costs
+several times as much as one more item in the call.
 """
 _RETRY_S: Final = 0.5
 _LAST_WRITE_S: Final = 5.0
@@ -80,9 +81,10 @@ class OutputWriter:
                 self._loop.call_soon_threadsafe(self.wake)
 
     async def finish(self, *, has_result: bool) -> None:
-        """Wait briefly for the last items to be written, because a dead job has no result that would contain them.
+        """When the run ends, wait briefly for its last items to be written.
 
-        The wait is limited so that it cannot make the job time out.
+        If the job dies, it has no result, and listeners can get only the items that were written. The wait is limited
+        so that it cannot make the job time out.
         """
         if has_result:
             self._keep_ms = _KEEP_BESIDE_RESULT_MS

@@ -20,7 +20,8 @@ R = TypeVar("R")
 _UNKNOWN_TTL_MS: Final = 1
 """The `result_ttl` of a remote job. It is a placeholder, because the other program decides the real value.
 
-It is above zero so that a handle looks for a result, but too short for a repeated send to rely on one.
+It is above zero so that a handle looks for a result. It is also very short, so that a send that is repeated after a
+connection error doesn't rely on a stored result to detect that the job has already run.
 """
 
 
@@ -55,7 +56,9 @@ class UntypedRemoteJob(JobFunction[..., Any]):
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> RemoteJob[..., Any]:
         """Return the job typed with the parameters and return type of `stub`. The stub never runs."""
-        if kwargs or len(args) != 1 or not callable(args[0]):  # a callable can't be a job argument, so it is a stub
+        # Anything but a single callable is an attempt to call the job directly. A callable is never a job's argument,
+        # so it must be the stub.
+        if kwargs or len(args) != 1 or not callable(args[0]):
             raise _no_code_error(self.name)
         check_function(args[0])
         check_lane_by(self.name, args[0], self.defaults.sends.lane_by)

@@ -80,8 +80,8 @@ class Resumable:
                 close_unused(function, given)
                 return cast("T", memo.restored(entry, form))
             value: object = function(*args, **kwargs)
-            # A plain function is accepted too: it has already done its work, and failing the job would repeat that
-            # work.
+            # Accept a function that is not async, too. It has already done its work by now, so failing the job would
+            # only repeat that work.
             if inspect.isawaitable(value):
                 value = await value
             return cast("T", await memo.arun(memo.keep, entry, form, value))

@@ -87,7 +87,7 @@ class _WriteTracker:
 
     def _on_transaction_end(self, session: Session, scope: SessionTransaction) -> None:
         if scope.parent is not None and not scope.nested:
-            return  # a flush's internal subtransaction
+            return  # ignore the subtransaction that SQLAlchemy opens internally for a flush
         committed, self._has_committed = self._has_committed, False
         ended = self._by_scope.pop(scope, [])
         if scope.parent is None:

@@ -26,7 +26,7 @@ def mock_behind(function: object) -> object | None:
 
 
 def restored_mock(annotation: Any) -> object:
-    """Return the value of a step that was stored as `TYPE_NAME`."""
+    """Return a stand-in for the recorded value of a step that returned a mock: a new mock, or None for `-> None`."""
     return None if annotation is NoneType else import_module("unittest.mock").MagicMock()
 
 

@@ -56,7 +56,10 @@ def returned_by(function: Any, args: Iterable[object] = ()) -> Any:
 
 
 def close_unused(function: object, args: Iterable[object]) -> None:
-    """Close a skipped step's coroutine, as in `astep(name, wait_for, fetch(), 5)`, to avoid a never-awaited warning."""
+    """Close the coroutines among a skipped step's arguments, so that Python doesn't warn that they were never awaited.
+
+    An example is `fetch()` in `astep(name, wait_for, fetch(), 5)`.
+    """
     for arg in args:
         if type(arg) is CoroutineType and _is_runner(function) and is_unstarted(arg):
             arg.close()

@@ -148,7 +148,10 @@ def _has_no_json_form(parameter: Parameter) -> bool:
 
 
 def type_of_cursor(start: object) -> Any:
-    """Return the type of a cursor's values. A tuple, such as the keys of the last row, is typed item by item."""
+    """Return the type of a cursor's values, given its `start` value.
+
+    For a tuple, such as the key columns of the last row processed, the type includes the type of each item.
+    """
     kind: type = type(start)
     if kind is tuple and start:
         return cast("Any", tuple)[tuple(map(type_of_cursor, cast("tuple[object, ...]", start)))]

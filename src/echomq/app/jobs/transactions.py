@@ -53,8 +53,8 @@ class _CommitHook:
 
     Django has no rollback hook, but it drops its callbacks on a rollback, which `__del__` detects.
 
-    Only the last hook of a commit reports the commit. So a cursor is stored once, after the callbacks that were
-    registered before its saves.
+    If a transaction has several of these hooks, only the last one reports the commit, for all of them. A cursor is
+    therefore written to the server only once, after the `on_commit` callbacks that were registered before its saves.
     """
 
     __slots__ = ("_commit", "savepoints", "transaction")
@@ -80,7 +80,9 @@ class _CommitHook:
         if self.transaction not in commit.waiting:
             return
         del commit.waiting[self.transaction]
-        if commit.reached:  # another callback has raised after the commit, so there is no rollback to report
+        if commit.reached:
+            # The transaction did commit, but Django dropped this hook because an earlier callback raised. Don't report
+            # a rollback to the listeners.
             self.transaction.listeners.clear()
         end_transactions((self.transaction,), committed=False)
 
@@ -103,7 +105,8 @@ def _will_commit(connection: Any) -> bool:
 
 def _innermost(connection: Any) -> Transaction:
     hook = connection.run_on_commit[-1][1] if connection.run_on_commit else None
-    # Reuse the last hook if possible, so that a loop of saves registers only one.
+    # Reuse the last `on_commit` hook if it belongs to the same atomic block, so that a loop of cursor saves registers
+    # only one hook.
     is_open = isinstance(hook, _CommitHook) and hook.transaction.committed is None
     if hook is None or not is_open or hook.savepoints != set(connection.savepoint_ids):
         connection.on_commit(hook := _CommitHook(connection))

@@ -22,7 +22,10 @@ yielding_job: Final = ContextVar[YieldingJob | None]("echomq yielding job", defa
 
 
 def warn_if_yielding(job_id: str) -> None:
-    """Called when a job saves a cursor again. Warn if the job is a generator, since its next run would skip items."""
+    """Warn if the job is a generator. Called when a job saves the same cursor more than once in a run.
+
+    If such a job runs again, it continues at the cursor, so its result lacks the items that it yielded before.
+    """
     if (job := yielding_job.get()) is not None and job.id == job_id:
         _warn_once_of_cursor(job.name)
 

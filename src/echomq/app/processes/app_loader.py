@@ -31,7 +31,10 @@ if TYPE_CHECKING:
 _PACKAGE: Final = str(Path(__file__).parents[2]) + os.sep
 
 TARGETS: Final = WeakKeyDictionary[App, str]()
-"""The `MODULE:OBJECT` for apps that must be loaded through that specific name, because doing so sets up a framework."""
+"""For some apps, the `MODULE:OBJECT` by which a child process must import them.
+
+An app is listed if importing it by that name also sets up a framework, as `echomq.django:mq` does.
+"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -55,7 +55,10 @@ class Place:
         self._task_is_for: str | None = None
         self._tried: set[str | None] = set()
         self.errors: dict[str | None, str] = {}
-        """The errors of failed loads that have not succeeded since, by job name, oldest first."""
+        """The error of each job whose process or dependencies failed to load here, by job name, oldest first.
+
+        An entry is removed when a later load succeeds.
+        """
         self._failures = 0
         self.backoff: asyncio.TimerHandle | None = None
         self._long_load: asyncio.TimerHandle
@@ -70,7 +73,8 @@ class Place:
     def fit(self, needs_of: str | None, *, fresh: bool) -> tuple[bool, ...]:
         """Return a sort key for how well this place suits a job. A larger key is better.
 
-        The ranking aims to start the job soon, and to have few processes load the job's dependencies.
+        The ranking prefers a place where the job can start soon, and then one that has already tried to load the
+        job's dependencies, so that few processes have to load them.
         """
         return (
             self.is_ready(needs_of, fresh=fresh),
@@ -125,8 +129,8 @@ class Place:
             self.errors[needs_of] = one_line(error, 500) or type(error).__name__
             if self._number is not None:
                 log.error("in place %d, %s", self._number, error)
-            # Replace the process to clear any state left by the failure, unless it holds other jobs' dependencies,
-            # which are worth keeping.
+            # The load failed, so replace the process to clear any state that the failure left. Keep the process,
+            # though, if it has already built the dependencies of other jobs.
             if self.process is not None and not any(self.process.loaded):
                 self.retire()
             self._back_off()

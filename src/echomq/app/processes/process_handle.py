@@ -98,7 +98,10 @@ class JobProcess:
         self.job: str | None = None
         """The id of the job that the process is running."""
         self.loaded: set[str | None] = set()
-        """The names of the jobs whose worker-scoped dependencies are built, plus None once the app is imported."""
+        """The names of the jobs whose worker-scoped dependencies this process has built.
+
+        It also contains None, which represents jobs without such dependencies, once the process has imported the app.
+        """
         self.has_dependencies = False
         """Whether the process has started to build any worker-scoped dependencies."""
         self._runs = 0
@@ -221,7 +224,7 @@ class JobProcess:
 
     def _send(self, *message: object) -> None:
         assert self._transport is not None
-        # Uvloop raises on a write to a closed link, which the next read will report.
+        # Don't write to a closed socket, because uvloop would raise. The next read reports that the socket is closed.
         if not self._transport.is_closing():
             self._transport.write(encode_frame(message))
 
