@@ -73,7 +73,8 @@ class Command(TyperCommand):
         with chosen_app.choosing(
             None if target is None else chosen_app.Choice(target, _is_from_command_line(ctx, "app"))
         ):
-            # A command that has an APP argument (`target`) loads the app itself, so it is skipped here.
+            # Use the selected app's server and queue prefix. A command with an APP argument (`target`) is skipped here,
+            # because it loads the app itself.
             if "target" not in params and "url" in params and (mq := chosen_app.app()):
                 if not _is_from_command_line(ctx, "url"):  # ECHOMQ_URL applies only if the app sets no server
                     chosen_app.check_same_server(params["url"])
@@ -87,7 +88,10 @@ class Command(TyperCommand):
 
 @cache
 def _app_option() -> Any:
-    """Let Typer make the option from a function, since the constructor of its class changes between versions."""
+    """Build the `--app` option.
+
+    Typer derives it from a dummy command, because the constructor of Typer's option class differs between versions.
+    """
     holder = typer.Typer(add_completion=False)
 
     @holder.command()

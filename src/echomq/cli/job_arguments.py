@@ -40,7 +40,7 @@ class _File:
         try:
             with open(0 if self.path == "-" else self.path, "rb", closefd=self.path != "-") as file:
                 self._check_size(os.fstat(file.fileno()).st_size)
-                while piece := file.read(_PIECE_BYTES):  # a pipe has no size
+                while piece := file.read(_PIECE_BYTES):  # check the size while reading too, as a pipe reports none
                     data += piece
                     self._check_size(len(data))
         except OSError as error:
@@ -116,12 +116,15 @@ def json_mistake(text: str) -> str:
 def _value(arguments: Arguments, place: int | str, given: str | _File) -> object:
     parameter, why = arguments.parameter_at(place), ""
     label = f"argument {arguments.name_of(place)!r} of job {arguments.job!r}"
-    if parameter.adapted.annotation in (bytes, bytes | None):  # a string would be decoded as base64
+    # Pass raw bytes to a `bytes` parameter, because a string would be decoded as base64.
+    if parameter.adapted.annotation in (bytes, bytes | None):
         return parameter.decode(os.fsencode(given) if isinstance(given, str) else given.read())
     text = given if isinstance(given, str) else given.text()
     readings = _interpretations(parameter, text)
     if isinstance(given, _File):
-        readings += _interpretations(parameter, text.strip())  # a file usually ends in a newline, which breaks a date
+        # Also try the text without surrounding whitespace. A file usually ends in a newline, with which a value such as
+        # a date would not parse.
+        readings += _interpretations(parameter, text.strip())
     mistake = json_mistake(text)
     for reading in readings:
         try:

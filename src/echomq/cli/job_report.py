@@ -144,7 +144,8 @@ def show_details(
 ) -> None:
     job, row = details.job, details.row
     holder = info.worker if job.state is State.ACTIVE else None
-    # If the claim is shown under "claimed by", the stored `lock` field is redundant.
+    # The report's "claimed by" line describes the job's claim. If that line is shown, omit the stored `lock` field,
+    # which would repeat it.
     claimed = holder is not None or details.lock_ms is not None
     fields = [("job", job.id), ("name", info.name or "-"), ("queue", job.queue), ("state", _state(details))]
     if info.cause:

@@ -14,7 +14,7 @@ from echomq.identity.times import MS
 from echomq.wire import Connector
 
 SECOND_LOOK_S: Final = 2.0
-"""How long an idle worker is given to claim a waiting job before it is checked again: two heartbeat intervals."""
+"""How long to wait before rechecking a worker that is idle although a job is waiting (two heartbeat intervals)."""
 
 
 @dataclass(frozen=True, slots=True)

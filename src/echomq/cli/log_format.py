@@ -26,7 +26,7 @@ log: Final = logging.getLogger("echomq.worker")
 ExcInfo: TypeAlias = tuple[type[BaseException], BaseException, TracebackType | None] | tuple[None, None, None]
 
 _STANDARD_FIELDS: Final = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
-"""The attributes that every record has. Any others came from `extra`."""
+"""The attributes that every log record has. Any other attribute came from the `extra` argument of the log call."""
 _UNINDENTED: Final = re.compile(r"\n(?=\S)")
 _INSTALLED: Final = re.compile(
     rf"[/\\](site|dist)-packages[/\\]|^{re.escape(f'{Path(threading.__file__).parent}{os.sep}')}"
@@ -50,7 +50,10 @@ class Format(Enum):
 
 
 class _Formatter(LineFormatter):
-    """A formatter that never raises: the fallback output of `logging` is not JSON and may contain passwords."""
+    """A log formatter that never raises.
+
+    If it did, `logging` would print its own error report, which is not JSON and may contain passwords.
+    """
 
     def formatException(self, ei: ExcInfo) -> str:  # noqa: N802  (overrides logging.Formatter)
         try:

@@ -33,7 +33,10 @@ RESTART_ADVICE: Final = "run the command again with --restart, which first delet
 
 _KEYS_PER_CALL: Final = 200
 _KEYS_IN_MEMORY: Final = 50_000
-"""The number of scanned key names to group by queue at a time, so that batches stay full even with many queues."""
+"""How many scanned key names to collect before splitting them into one batch per queue.
+
+It is large so that the batches stay full even if the server has many queues.
+"""
 
 
 class QueueCopy:
@@ -69,7 +72,8 @@ class QueueCopy:
                 )
         _refuse_workers("source", self._source, self._at_source)
         _refuse_workers("destination", self._destination, self._at_destination)
-        # This check also prevents --restart from deleting the source when both URLs point to the same server.
+        # Refuse to copy a queue that is itself an incomplete copy. If both URLs point to the same server, this check
+        # also keeps --restart from deleting the source.
         if partial := _incomplete(self._source, self.queues):
             raise NotNowError(
                 f"the source has only an incomplete copy of {_name_list(partial)}: copy from the original server, or "
@@ -117,7 +121,11 @@ class QueueCopy:
                 )
 
     def _job_counts(self) -> dict[str, object]:
-        """Read the source's job counts, which reveal activity by a sender or worker after its keys were compared."""
+        """Read the source's job counts.
+
+        Comparing the counts from before and after the copy detects a sender or worker that was active, even after the
+        keys of its queue were compared.
+        """
         found: dict[str, object] = {}
         for queue in self._source.run(together(overview(name, sample=1) for name in self.queues)):
             exact = counts(replace(queue, in_lanes=()) if queue.estimated else queue)

@@ -217,9 +217,10 @@ def server_and_fence(url: str | None, fence: str | None, *, creates: bool) -> tu
 def connected(
     url: str | None, fence: str | None = None, wire: str | None = None, *, mints: bool = False, creates: bool = False
 ) -> Generator[Connector, None, None]:
-    """Connect for one command. Pass `mints` if it enqueues a job, to lease a node number for the id.
+    """Open a connection for the duration of one command.
 
-    Only a command that `creates` a queue may create the embedded server's folder.
+    Pass `mints` if the command enqueues a job: generating a job id requires a node number, which the connection then
+    leases. Pass `creates` if the command creates a queue. Only then may the embedded server's folder be created.
     """
     from echomq.cli.output import prepare
     from echomq.wire import connect
@@ -228,7 +229,7 @@ def connected(
     prepare()
     log = logging.getLogger("echomq")
     level = log.level
-    # Leave warnings about the server's configuration to `echomq worker`.
+    # Suppress warnings about the server's configuration. `echomq worker` logs them, so other commands need not.
     log.setLevel(logging.ERROR)
     try:
         where, fence = server_and_fence(url, fence, creates=creates)

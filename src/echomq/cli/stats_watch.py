@@ -22,7 +22,7 @@ HEADINGS: Final = (*queue_rows.HEADINGS[:-1], ">done/s", ">failed/s", "notes")
 
 
 class _Speed(NamedTuple):
-    """Jobs per second since the last reading, by the server's clock."""
+    """Jobs completed and failed per second since the previous refresh, by the server's clock."""
 
     completed: float
     failed: float
@@ -69,7 +69,7 @@ def _print_json(found: list[QueueOverview], speeds: dict[str, _Speed], warnings:
 
 
 def _print_table(found: list[QueueOverview], speeds: dict[str, _Speed], warnings: list[str], *, total: bool) -> None:
-    """Print one reading as a table. On a terminal, clear the previous reading first."""
+    """Print the queues' current counts as a table. On a terminal, clear the previous table first."""
     output.clear()
     output.line(f"{datetime.now(UTC):%Y-%m-%d %H:%M:%S %Z}")
     if found:

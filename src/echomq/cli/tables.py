@@ -46,7 +46,10 @@ def fitted(headings: Sequence[str], rows: Sequence[Sequence[str]], width: int, s
 
 
 def _overflow_lines(facts: Sequence[str], width: int) -> Iterator[str]:
-    """Yield the indented lines to print below a row. Short `facts` share a line, and long ones are wrapped."""
+    """Yield the indented lines to print below a table row, for the columns that did not fit.
+
+    `facts` holds the text of each such column. Short texts share a line, and long ones are wrapped.
+    """
     line_width, groups = max(width - 2 * len(_GAP), 2), list[str]()
     for fact in facts:
         if groups and cell_len(shared := f"{groups[-1]}; {fact}") <= line_width:

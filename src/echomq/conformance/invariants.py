@@ -46,7 +46,7 @@ class Snapshot:
     resting: dict[str, float] = field(default_factory=dict)
     rules: dict[str, bytes] = field(default_factory=dict)
     half_listed: list[str] = field(default_factory=list)
-    """The ids that are in only one of the two sets of completed jobs."""
+    """The ids that are in only one of the sets `completed` and `completed:ends`, which should have the same members."""
 
     def holding(self, job_id: str) -> list[str]:
         """Return the names of the sets that contain the id. Lanes are named by their key."""
@@ -71,7 +71,8 @@ def read(queue: str, ids: Iterable[str], groups: Iterable[str], execute_all: Exe
                 ("HGETALL", base + "ring:stale"),
                 ("ZRANGE", base + "resting", 0, -1, "WITHSCORES"),
                 ("HGETALL", base + "lanes:rules"),
-                # Compare the two sets in a single command, because both may expire between two separate reads.
+                # Compare the two sets of completed jobs on the server. If they were read one after the other, they
+                # could expire between the reads and appear to differ.
                 *(("ZDIFF", 2, base + first, base + second) for first, second in (_COMPLETED, _COMPLETED[::-1])),
             ]
         )

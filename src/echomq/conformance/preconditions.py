@@ -51,7 +51,7 @@ def _probes(scene: ScenarioQueue) -> Iterator[Callable[[], object]]:
     first, second = scene.mint_many(2)
     active = [(first, "1"), (second, "1")]
     key = scene.key("de:trial")
-    plain = (  # UNLINK comes first, so that a user who cannot delete keys writes none
+    plain = (  # try UNLINK first, so that a user who may not delete keys fails before leaving any behind
         ("UNLINK", key),
         ("SCAN", "0", "COUNT", 1),
         ("EXISTS", key),

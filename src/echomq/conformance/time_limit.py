@@ -83,7 +83,7 @@ def run_within(limit: TimeLimit, seconds: float, act: Callable[[], None]) -> Non
     thread = threading.Thread(target=run_and_capture, name="echomq conformance", daemon=True)
     in_time = False
     try:
-        thread.start()  # `start` blocks briefly too, so a signal can interrupt it
+        thread.start()  # inside `try`, because `start` blocks briefly, so a signal can interrupt it too
         in_time = ended.wait(seconds)
     finally:
         if not in_time:

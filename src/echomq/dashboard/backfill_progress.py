@@ -44,8 +44,8 @@ def read(queue: str, name: str, definition: ScheduleDefinition) -> Plan[Progress
     found: dict[str, list[JobView]] = {}
     is_exact = True
     for place in ("lane", "active", "scheduled", "dead"):
-        # If the backfill has a dedicated lane, the lane's depth is the number of waiting jobs, so read only the first
-        # job.
+        # In a lane that only backfills use, every waiting job belongs to a backfill. The lane's depth then gives their
+        # number, so only the first job needs to be read.
         needs_only_first = place == "lane" and not definition.group
         search = Search([queue], Query((place,), lane_id=lane.id, reverse=place == "dead"))
         jobs = yield from search.take(scan=1 if needs_only_first else _MAX_SCANNED)

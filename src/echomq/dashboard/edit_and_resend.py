@@ -38,7 +38,10 @@ class _Edited(NamedTuple):
 
 
 def editable(visit: Visit, seen: JobDetails) -> Envelope | None:
-    """Return a job's envelope, or None if its arguments are masked, encoded, too large or supplied by its children."""
+    """Return a job's decoded payload (its envelope) if the visitor may edit its arguments, or else None.
+
+    Arguments can't be edited if they are masked, encoded by a codec, too large, or supplied by the job's children.
+    """
     payload = seen.payload
     call = envelope_of(payload.value) if payload and payload.whole and not visit.mask else None
     return call if isinstance(call, Envelope) and call.codec is None and not call.takes else None
@@ -89,14 +92,17 @@ def send(visit: Visit) -> str:
 
 
 def _still_unset(visit: Visit, call: Envelope, edited: _Edited) -> Unset:
-    """Return the model fields that were unset in the original job and whose values the edit did not change."""
+    """Return the fields of pydantic model arguments that should still count as unset in the edited copy of a job.
+
+    These are the fields that were unset in the original job and whose values the edit did not change.
+    """
     names = writer(visit).positional_names(call.job, max(len(call.args), len(edited.args)))
     other_place: dict[Any, Any] = {**dict(enumerate(names)), **{name: place for place, name in enumerate(names)}}
     before: dict[Any, Any] = {**dict(enumerate(call.args)), **call.kwargs}
     after: dict[Any, Any] = {**dict(enumerate(edited.args)), **edited.kwargs}
     unset: Unset = []
     for (place, *steps), keys in call.unset or ():
-        with suppress(LookupError, TypeError, AttributeError):  # the edit removed the model
+        with suppress(LookupError, TypeError, AttributeError):  # skip a model that the edit removed
             path = [place if place in after else other_place[place]]
             old, new = before[place], after[path[0]]
             while steps and old != new:

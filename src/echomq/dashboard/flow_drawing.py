@@ -88,7 +88,8 @@ def _count(part: FlowPart) -> Html:
     total, left, bars = sum(counts.values()), 0.0, list[Html]()
     for kind, count in counts.items():
         if count:
-            width = 3 + (_TEXT_WIDTH - 9) * count / total  # keep one dead job among thousands visible
+            # Give each bar a minimum width, so that one dead job among thousands is still visible.
+            width = 3 + (_TEXT_WIDTH - 9) * count / total
             bars.append(html('<rect class="{}" x="{:.1f}" y="23" width="{:.1f}" height="5"/>', kind, left, width))
             left += width
     numbers = [f"{count:,} {kind}" for kind, count in counts.items() if count]

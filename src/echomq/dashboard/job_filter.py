@@ -41,7 +41,7 @@ class JobFilter(Query):
     """A `Query` with additional conditions that only the dashboard uses."""
 
     failure: str = ""
-    """The digest of a `group_key`, which selects exactly one row of the failures page."""
+    """Selects only the jobs of one row of the Failures page. The value is the digest of that row's `group_key`."""
     parent: str = ""
     newest: str = ""
     """The highest job id when the confirmation page was shown.

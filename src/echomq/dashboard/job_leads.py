@@ -1,4 +1,7 @@
-"""Links above the list on the Jobs page: to the job whose id was searched for, and to waiting jobs by kind of wait."""
+"""The links that the Jobs page shows above its list.
+
+They lead to the job whose id was searched for, and to the jobs that are sleeping, gathering or waiting for a signal.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,10 @@ from echomq.protocol.errors import InvalidInputError
 
 _KINDS: Final = {"signal": "Waiting for a signal", "sleep": "Sleeping", "gather": "Gathering"}
 _MAX_NAMES: Final = 4
-"""The most wait names to show per kind of wait. There can be many, since a loop may name each sleep differently."""
+"""The most signal, sleep or gather names to list for each of these three kinds of wait.
+
+There can be many names, since a loop may name each sleep differently.
+"""
 
 
 def by_id(visit: Visit, text: str | None) -> Html:
@@ -42,7 +48,10 @@ def by_id(visit: Visit, text: str | None) -> Html:
 
 
 def waits(visit: Visit, retrying: int) -> Html:
-    """Render the counts of scheduled jobs by kind of wait. Like the state tabs, they use only the queue filter."""
+    """Render how many scheduled jobs are sleeping, gathering or waiting for a signal.
+
+    Like the counts in the state tabs, these ignore all of the page's filters except the queue.
+    """
     queues = [queue.name for queue in shared_reads.queues(visit) if queue.scheduled]
     if visit.preview or not queues:
         return Html()

@@ -23,7 +23,10 @@ _IDLE_TIMEOUT_S: Final = 30.0
 """A search is abandoned if no request has polled it for this many seconds."""
 _MANY_SEARCHES: Final = 3
 _BUSY_TIMEOUT_S: Final = 3.0
-"""Replaces `_IDLE_TIMEOUT_S` while many searches are running, because they all compete for the GIL."""
+"""The shorter idle timeout that applies while many searches are running.
+
+Searches compete for the GIL, so one that nobody is polling slows down the others.
+"""
 
 
 class Row(NamedTuple):
@@ -81,8 +84,8 @@ def listing(visit: Visit, query: JobFilter) -> Listing:
 
     if not query.filters:
         return visit.read(key, read)
-    # Don't search in a preview, which lacks most queues, or in a background (`patient`) visit, which does not have the
-    # app's mask.
+    # Don't start a search while rendering a preview, which covers only a few queues. Nor while rendering in the
+    # background to warm the cache (`patient`), which is done without the app's mask.
     if visit.preview or visit.patient:
         return Listing()
     whole = visit.read_in_a_moment(key, read)

@@ -94,7 +94,8 @@ def _counts(visit: Visit) -> dict[str, Html]:
 def _failures_badge(queues: Sequence[QueueInfo]) -> Html:
     """Return the menu badge for Failures, which counts dead and retrying jobs.
 
-    While many jobs are retrying it counts only those, so that it matches the number in the alert on the page.
+    If any queue has many retrying jobs, the badge counts only the retrying jobs of such queues, so that it matches the
+    number in the page's alert.
     """
     count, meaning = sum(queue.failing for queue in queues if queue.failing >= MANY), "retrying"
     if not count:

@@ -28,7 +28,10 @@ Mask: TypeAlias = Callable[[str, Any], object]
 _PAGE_TIMEOUT_S: Final = 2.0
 """How long a page waits for server reads before it falls back to cached data."""
 _SHORT_TIMEOUT_S: Final = 0.015
-"""The read timeout for a page that covers so many queues that waiting for them would take seconds."""
+"""The read timeout for a page that covers very many queues.
+
+It is short because reading them all would take seconds, so the page uses cached data or a preview instead.
+"""
 _PREVIEW_TIMEOUT_S: Final = 0.075
 """The read timeout for the preview of a page with very many queues, measured from the start of the request."""
 _MENU_TIMEOUT_S: Final = 0.02
@@ -46,7 +49,7 @@ class Page:
     title: str
     body: Html
     place: str | None = None
-    """The path of the menu entry to mark, if it is not the page's own."""
+    """The path of the menu entry to highlight, if that is not the page's own path."""
     scripts: tuple[str, ...] = ()
     live: bool = True
     """Whether the browser refreshes the page periodically."""
@@ -138,7 +141,8 @@ class Visit:
 
     def read_in_a_moment(self, key: Hashable, plan: Callable[[], Plan[T]]) -> T | None:
         """Like `read_if_ready`, but also return None if the cached result is old or predates an action."""
-        # If the read is already running, an earlier request has waited for it, so don't wait again.
+        # Wait briefly for the result. Skip the wait if the read is already running, because the request that started it
+        # has waited already.
         waited_s = _SEARCH_WAIT_S if key in self.readings.under_way else 0
         brief = replace(self, wait_s=_SEARCH_WAIT_S, outdated=False, _began=time.monotonic() - waited_s)
         try:
@@ -186,7 +190,8 @@ class Visit:
         def read() -> T:
             return self.mq.run(plan() if self.preview else self.readings.giving_way(plan()))
 
-        # After a read has timed out, start no further reads. They would be based on stale data, yet be cached as fresh.
+        # Once one of this page's reads has timed out, use only the cache. Further reads would be built from the stale
+        # result of that read, yet their own results would be cached as fresh.
         if not self.late:
             wait_s = self.wait_s or (_SHORT_TIMEOUT_S if self.hurried else _PAGE_TIMEOUT_S)
             left_s = max(0, self._began + wait_s - time.monotonic())
@@ -195,7 +200,8 @@ class Visit:
             except StillReadingError:
                 self.late = True
         value, at, recent = self.readings.kept(key)
-        # Mark the page as outdated, unless the cached value is recent and the timeout was deliberately short.
+        # The page is falling back to a cached value, so warn that it is outdated. Omit the warning if the value is
+        # recent and the read only timed out because it was given a deliberately short timeout.
         self.outdated |= not (recent and (self.hurried or self.wait_s))
         return value, at
 
@@ -205,8 +211,9 @@ class Visit:
         if self.preview:
             return self.read("queue names", lambda: first_few(self.mq.scope()[1], known))
         if self.readings.many_queues and self.param("queue"):
-            return known  # only used as suggestions in the queue field
-        # With very many queues, don't wait for their names, so that the preview can be shown sooner.
+            return known  # a page for one queue needs the other names only as suggestions in its queue field
+        # With very many queues, don't wait for the list of names if it isn't cached yet. Treat the read as timed out,
+        # so that the preview of the page is shown sooner.
         self.late |= self.hurried and not self.readings.has("queue names")
         names = self.readings.queue_names = self.read("queue names", lambda: all_queues(*self.mq.scope()))
         return names

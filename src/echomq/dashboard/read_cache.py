@@ -22,15 +22,15 @@ MANY_QUEUES: Final = 500
 
 _FRESH_S: Final = 2.0
 _FRESHNESS_FACTOR: Final = 250
-"""A result stays fresh for this multiple of the CPU time that reading it took in this process.
+"""How long a cached result stays fresh, as a multiple of the CPU time that this process spent reading it.
 
 CPU time roughly tracks the cost to the server, and is not inflated by a slow network.
 """
 _FRESHNESS_FACTOR_MANY_QUEUES: Final = 1_000
-"""The freshness multiple that applies when there are very many queues, which makes most reads expensive."""
+"""The value that replaces `_FRESHNESS_FACTOR` when there are very many queues, which makes most reads expensive."""
 _MAX_FRESH_S: Final = 150.0
 _SLOW_S: Final = 0.03
-"""A read that takes longer than this is refreshed in the background, while pages show its previous result."""
+"""A read that takes more CPU time than this is refreshed in the background, while pages show its previous result."""
 _MAX_ENTRIES: Final = 128
 _MAX_PAUSE_S: Final = 0.1
 
@@ -93,7 +93,8 @@ class Readings:
                 break
             if not wait([renewal], wait_s).done:
                 raise StillReadingError
-            # A refresh that started before the last action may not reflect it, so loop and start another.
+            # A refresh that started before a visitor's latest action may not show that action's effect. In that case,
+            # loop and start another refresh.
             if reading.generation >= generation or reading.refusal or self.away_since is not None:
                 break
         return self._last(reading)
@@ -119,8 +120,10 @@ class Readings:
             self._no_hurry.set()
 
     def giving_way(self, plan: Plan[T]) -> Plan[T]:
-        """Wrap a plan so that, once it has proved slow, it pauses between round trips while a `hurry` block is
-        active."""
+        """Wrap a read's plan so that it gives way to a page that must render quickly.
+
+        Once the read has been running for a while, it pauses between round trips whenever a `hurry` block is active.
+        """
         slow_at = time.monotonic() + _SLOW_S / 2
 
         def after_a_pause(trip: RoundTrip) -> Plan[Any]:

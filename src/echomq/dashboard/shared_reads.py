@@ -84,7 +84,8 @@ def recurring(visit: Visit, needed: int = sys.maxsize, *, brief: bool = False) -
 
     def read() -> Plan[list[ListedSchedule]]:
         found = yield from of_readable([listed_schedules(name, limit, brief=brief) for name in counts])
-        # Keep ties in the server's order, so that reading more schedules only appends to the list.
+        # Sort by next run only, leaving ties in the server's order. A later read of more schedules then begins with the
+        # same schedules in the same order.
         return sorted(found, key=lambda schedule: (schedule.view.next_ms is None, schedule.view.next_ms))
 
     found = visit.read(("next schedules", visit.queue, limit, brief), read)

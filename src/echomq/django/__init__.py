@@ -22,7 +22,7 @@ __all__ = ["Backend", "drain", "mq"]
 
 _MODULES: Final = {"Backend": "_backend", "drain": "_app", "mq": "_app"}
 
-if not TYPE_CHECKING:  # hidden from type checkers, so that they report a misspelt name
+if not TYPE_CHECKING:  # hide `__getattr__` from type checkers, or they would accept any misspelt name
 
     def __getattr__(name: str) -> object:
         if name not in _MODULES:

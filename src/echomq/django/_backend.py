@@ -78,7 +78,8 @@ class Backend(BaseTaskBackend):
         if not isinstance(when, datetime | timedelta | None):
             raise InvalidTask(f"run_after must be a datetime or a timedelta, not {when!r:.200}")
         try:
-            # Django's documentation allows a timedelta, but its validation fails on one.
+            # Django's documentation allows a timedelta as `run_after`, but its validation fails on one. So validate
+            # such a task without its `run_after`.
             super().validate_task(changed(task, run_after=None) if isinstance(when, timedelta) else task)
         except INVALID_TASK_CLASSES as error:
             raise InvalidTask(*error.args) from None

@@ -30,8 +30,8 @@ else:
         from django_tasks.backends.base import BaseTaskBackend
         from django_tasks.utils import normalize_json
 
-    # Import the backport's signals module, which logs task events. This matches `django.tasks`, which logs them even if
-    # it is not an installed app.
+    # Import the backport's signals module, whose receivers log task events. The backport then behaves like
+    # `django.tasks`, which logs these events even if it is not in `INSTALLED_APPS`.
     import_module("django_tasks.signals")
 
 __all__ = [
@@ -76,7 +76,9 @@ def reset_backport() -> None:
 
 
 def signals(name: str) -> list[Signal]:
-    """Return each package's signal of this name. Signal modules that were never imported have no receivers to
-    notify."""
+    """Return the signal of this name from `django.tasks` and from its backport.
+
+    A package is skipped if its signals module was never imported, since its signals can then have no receivers.
+    """
     modules = (sys.modules.get(f"{package}.signals") for package in _PACKAGES)
     return [getattr(module, name) for module in modules if module is not None]

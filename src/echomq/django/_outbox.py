@@ -79,7 +79,8 @@ class _Rows(Table):
         except OperationalError:
             if db.vendor != "postgresql" or not db.get_autocommit():
                 raise
-            # At a stricter default_transaction_isolation, concurrent deletes conflict. Retry at READ COMMITTED.
+            # If PostgreSQL's default isolation level is stricter than READ COMMITTED, the delete can conflict with
+            # another process that deletes the same rows. Retry it at READ COMMITTED.
             with transaction.atomic():
                 _execute(db, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
                 _execute(db, statement, *ids)

@@ -33,7 +33,10 @@ _strict_json: Final = json.JSONEncoder(allow_nan=False, ensure_ascii=False).enco
 _LAST_CALLS: Final = re.compile(r'\n(  (?:File "|\.\.\. outer calls ).*(?:\n  .*)*)\Z')
 
 META: Final = "django"
-"""The key in a job's `meta` that stores the `using()` options that a worker could not otherwise recover."""
+"""The key in a job's `meta` that stores the task's priority and `run_after`, as set by `using()`.
+
+A worker could not otherwise recover these options.
+"""
 
 
 def as_json(value: object, write: Callable[[Any], str | bytes] = json.dumps) -> Any:
@@ -107,8 +110,8 @@ def result_of(task: base.Task[P, R], info: JobInfo) -> base.TaskResult[P, R]:
     """Build the `TaskResult` for a job of this task. Fields that `info` lacks are left empty."""
     failed = info.failed_attempts or ()
     starts, workers = [attempt.started for attempt in failed], [attempt.worker or "" for attempt in failed]
-    # Django counts attempts by the length of `worker_ids`, but the server keeps only some of many failed attempts. Pad
-    # the list for the missing ones.
+    # Django derives the number of attempts from the length of `worker_ids`. If many attempts failed, the server keeps
+    # the details of only some, so pad the list with an empty id for each missing attempt.
     workers[1:1] = [""] * ((info.failures or 0) - len(failed))
     if info.state in (State.ACTIVE, State.COMPLETED):
         starts.append(info.started)

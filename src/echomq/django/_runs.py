@@ -65,7 +65,9 @@ class _Run:
         try:
             value = as_stored(value)
         except Exception as error:
-            if self._job.will_retry(error):  # don't retry: the task has done its work, and would only repeat it
+            # If the return value can't be stored, fail the job for good. The task has done its work, and a retry would
+            # only repeat it.
+            if self._job.will_retry(error):
                 raise Discard(f"the task's return value cannot be stored: {error}") from error
             raise
         update(self.result, status=base.TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
@@ -91,8 +93,9 @@ def job_function(task: base.Task[..., Any], lane_by: str | None) -> Callable[...
     for name in ("__module__", "__name__", "__qualname__", "__doc__"):
         setattr(function, name, getattr(task.func, name))
     function.__annotations__ = {}
-    # A decorator may accept different arguments than the function it wraps, so a decorated task gets no signature to
-    # check them against, unless `lane_by` needs one.
+    # Give the job function the task's signature, so that arguments can be checked against it. Skip this for a decorated
+    # task, since the decorator may accept different arguments than the function it wraps, unless `lane_by` needs the
+    # signature.
     if lane_by is not None or not hasattr(task.func, "__wrapped__"):
         taker = inspect.unwrap(task.func, stop=lambda wrapper: lane_by in _own_parameters(wrapper))
         parameters = list(_own_parameters(taker).values())[1 if task.takes_context else 0 :]
@@ -133,7 +136,8 @@ def _plain_function(task: base.Task[..., Any]) -> Callable[..., object]:
 
 
 def _async_function(task: base.Task[..., Any]) -> Callable[..., object]:
-    send = sync_to_async(_Run.send)  # `Signal.asend` would lose the traceback
+    # Send signals through the synchronous method, because `Signal.asend` would lose a failed task's traceback.
+    send = sync_to_async(_Run.send)
 
     async def run_task(*args: object, **kwargs: object) -> object:
         job, earlier = current_job(), None

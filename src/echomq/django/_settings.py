@@ -51,8 +51,9 @@ def own_entry() -> tuple[str | None, Mapping[str, Any]]:
 def _is_subclass(path: str) -> bool:
     """Guess whether the backend at `path` subclasses EchoMQ's, from whether its module imports `echomq.django`.
 
-    The class itself cannot be inspected yet, because `Backend` needs the app, which is still being created. So either
-    the subclass's module is in the middle of being imported, or importing it fails at `echomq.django`.
+    The class itself cannot be inspected yet, because `Backend` needs the app, which is still being created. For a
+    subclass, that circular import shows in one of two ways: its module is still being imported, or importing its module
+    fails at `echomq.django`.
     """
     module, _, name = path.rpartition(".")
     try:

@@ -33,7 +33,8 @@ def _find_task(path: str) -> Any:
     """Find a task by its stored dotted path. This imports a module only if it belongs to an installed app."""
     import_module_of(path)
     module, _, name = path.rpartition(".")
-    # getattr() and isinstance() would run the code of lazy modules and objects.
+    # Look the task up in the module's `__dict__` and check it with `type()`. getattr() and isinstance() would run the
+    # code of lazy modules and objects.
     task = getattr(sys.modules.get(module), "__dict__", {}).get(name)
     if not issubclass(type(task), TASK_CLASSES):
         raise SerializationError(

@@ -76,7 +76,8 @@ def job_of(task: base.Task[..., Any]) -> JobFunction[..., Any]:
 def meta_of(task: base.Task[..., Any]) -> dict[str, object] | None:
     """Return the `meta` to send a task with, or None if the job function's default `meta` is enough."""
     declared = _tasks[task.module_path]
-    # A task declared for another backend may have different defaults in a worker, so always send its options.
+    # If the task was declared for another backend, always send its priority and `run_after`, because its defaults may
+    # be different in the worker.
     if not isinstance(declared, Task):
         return {META: choices_of(task)}
     if task.run_after is None and task.priority == declared.priority:

@@ -71,7 +71,8 @@ class OpenTelemetry:
             return
         queue, outer = sending.queue, context.get_current()
         if sending.args and isinstance(ended := sending.args[0], Success | Failure) and not context.get_value(_IN_RUN):
-            # This is the callback of a job that ended in another process or thread, so continue that job's trace.
+            # The job being sent is a callback, for a job that ended in another process or thread. Continue the trace of
+            # the job that ended.
             outer = _sender_context(ended.meta or {})
         attributes = _attributes("enqueue", "create", queue, sending.name, sending._mq)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
         span = self._tracer.start_span(f"enqueue {queue}", outer, trace.SpanKind.PRODUCER, attributes)

@@ -47,9 +47,10 @@ BYTE_ORDER: Final = {"postgresql": "C", "sqlite": "BINARY"}
 _WARNING_INTERVAL_S: Final = 60.0
 _IDS_PER_SORT: Final = 20_000
 _IDS_PER_COMMIT: Final = 1_000
-"""The number of other transactions' rows in the outbox at which a commit stops searching them for older rows.
+"""Limits how many rows of other transactions are searched after a commit that added jobs for ordered lanes.
 
-The commit's jobs for ordered lanes then stay in the table until the next flush.
+Older rows of the same lanes must be sent first. If the outbox holds this many other rows, the search is given up, and
+the commit's jobs for ordered lanes stay in the table until the next flush.
 """
 
 Calls: TypeAlias = dict[str, tuple[Send, bytes]]
@@ -149,7 +150,8 @@ class Relay:
             ordered: Calls = {}
             for page in _pages(ids):
                 calls = self._load(table.read(page))
-                # A test may be using the real database, so it must not send older rows that it did not add.
+                # Set aside the jobs for ordered lanes, because older rows of their lanes must be sent first. Don't do
+                # this in a test, which may be using the real database and must not send rows that it did not add.
                 if self._mq.backend.test is None and self._mq.backend.eager is None:
                     ordered |= {job_id: calls.pop(job_id) for job_id in list(calls) if ordered_lanes(calls[job_id][0])}
                 self._send(table, calls)
@@ -158,9 +160,9 @@ class Relay:
                     self._send(table, {job_id: ordered[job_id] for job_id in page})
 
     def _send_older(self, table: Table, own: Calls) -> bool:
-        """Send at most one page of the older rows that must precede a commit's own rows (`own`).
+        """Send up to one page of older outbox rows, so that a commit's jobs (`own`) don't overtake them in their lanes.
 
-        Return whether the commit's own rows can be sent now, which is false if older rows may remain.
+        Return whether the commit's jobs can be sent now, which is false if older rows may remain.
         """
         limit, newest = _IDS_PER_COMMIT + len(own) + len(self._refused), max(own)
         if len(ids := table.ids_after("", limit)) == limit:

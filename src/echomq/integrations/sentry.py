@@ -85,7 +85,7 @@ def _report_if_final_failure(job: JobContext, _: object, raised: BaseException |
     # Don't report a `cancelled` job here, because the worker has already decided its outcome.
     if raised is None or job.cancelled or job.will_retry(raised):
         return
-    # A `Discard` without a cause has no traceback to report.
+    # Skip a `Discard` without a cause, which has no traceback to report. `_report_death` reports that job instead.
     if issubclass(type(raised), Discard) and raised.__cause__ is None:
         return
     if (failure := failure_of(job, raised)) is not None:
@@ -104,8 +104,8 @@ def _mark_unhandled(event: Event, _: Hint) -> Event:
 def _install_log_hooks() -> None:
     for name in ("echomq.worker.jobs", "echomq.runtime"):
         logging.getLogger(name).addFilter(_report_death)
-    # This processor must run first. Otherwise the SDK would remember the exception in a log record, and drop our own
-    # report of that exception as a duplicate.
+    # Insert this event processor first. Otherwise the SDK would see a job's exception in the event of a log record, and
+    # would then drop our own report of that exception as a duplicate.
     global_event_processors.insert(0, _drop_job_log_events)
 
 

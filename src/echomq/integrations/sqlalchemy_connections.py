@@ -19,7 +19,8 @@ def binds_for(session: Session, insert: sa.Insert) -> list[Bind]:
     # `binds` is private before SQLAlchemy 2.1.
     named: dict[object, Bind] = getattr(session, "_Session__binds", None) or getattr(session, "binds", {})
     others = [] if insert.table in named else list(named.values())
-    # Pretend to be flushing. Otherwise the routing session from SQLAlchemy's manual would send the INSERT to a replica.
+    # Pretend that the session is flushing while it chooses a bind. A routing session like the one in SQLAlchemy's
+    # manual would otherwise send the INSERT to a read replica.
     was_flushing, untyped_session._flushing = getattr(session, "_flushing", False), True  # noqa: SLF001
     try:
         return [session.get_bind(clause=insert), *others]
@@ -83,12 +84,14 @@ def reading_committed(bind: Bind) -> Generator[sa.Connection]:
     with bind.connect() if isinstance(bind, sa.Engine) else nullcontext(bind) as db:
         if db.dialect.name == "sqlite":
             if not is_shared:
-                db.connection.rollback()  # a COMMIT that fails leaves its transaction open, even in the pool
+                # Roll back first, because a failed COMMIT leaves its transaction open, even after the connection has
+                # returned to the pool.
+                db.connection.rollback()
             with db.begin(), _without_dirty_reads(db):
                 yield db
             return
-        # At a stricter isolation level, two relays that delete the same rows at once would get serialization errors,
-        # and could make a user's commit fail too.
+        # Use READ COMMITTED. At a stricter isolation level, two relays that delete the same rows at once would get
+        # serialization errors, and could make a user's commit fail too.
         level = db.get_execution_options().get("isolation_level", db.default_isolation_level)
         if is_engine and level != "READ COMMITTED" and not autocommits(db):
             db.execution_options(isolation_level="READ COMMITTED")

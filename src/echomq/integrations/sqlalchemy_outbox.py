@@ -237,7 +237,11 @@ class Outbox:
         return schema
 
     def _check_autocommit(self, session: Session, db: sa.Connection) -> None:
-        """Warn if the last write was autocommitted. On SQLite, track the connection in case a savepoint commits it."""
+        """Warn if the last write was autocommitted, since a rollback could not undo it.
+
+        On SQLite, a savepoint may commit the write later on, so remember the connection for `_send_added` to check
+        again.
+        """
         if autocommits(db):
             self._relay.warn(_AUTOCOMMIT)
         elif db.dialect.name == "sqlite":

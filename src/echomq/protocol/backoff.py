@@ -97,7 +97,8 @@ def delay_ms(policy: Policy, attempts: int, random: _random.Random | None = None
         case Fixed(ms):
             return ms
         case Exponential(base, cap):
-            # Limit the shift to the cap's bit length, which already exceeds the cap, to avoid computing a huge power.
+            # Double the delay at most `cap.bit_length()` times. That is enough to exceed the cap, and avoids computing
+            # a huge number after many attempts.
             return min(base << min(attempts - 1, cap.bit_length()), cap)
         case Jitter(inner):
             upper_bound = delay_ms(inner, attempts, random)

@@ -1,7 +1,7 @@
 """Adds the time of a job's claim, on the server's clock, to the call that settles the job (protocol §6).
 
-The server needs that time to refund the right rate limit window, and to end an ordered lane's wait when the job
-expires.
+The server needs that time for two things. When a claim is refunded to a rate limit, the time identifies the window that
+counted it. When an ordered lane waits for a job, the time is used to end that wait when the job expires.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ def for_retry_in_order(call: Call[RetryReply], claimed_ms: int) -> Call[RetryRep
 
 
 def for_forwarded(call: Call[Completion], claimed_ms: int) -> Call[Completion]:
-    """Add the claim time to a `jobs.complete` call without a callback. The claim is refunded to the rate limit."""
+    """Add the claim time to the `jobs.complete` call of a callback job that was only forwarded to its own queue.
+
+    The server then refunds the claim to the rate limit. The call must not enqueue a callback itself.
+    """
     return replace(call, args=(*call.args, "", "", "", claimed_ms))
 
 

@@ -11,8 +11,8 @@ from echomq.protocol.replies import as_int, as_list
 from echomq.protocol.scanning import scan_page
 from echomq.protocol.validation import check_job
 
-# Queue scans skip job rows, which are most of the keys. Every queue has other keys too, unless it holds only waiting
-# flow parents.
+# The patterns with which to scan for queues. The first skips job rows, which are most of the keys. The second finds the
+# queues that the first misses: those that hold nothing but flow parents waiting for their children.
 _NON_ROW_KEYS = (ANY_QUEUE.base + "[^j]*", "")
 _PARENT_KEYS = (ANY_QUEUE.subkey("*", "dependencies"), "string")
 
@@ -33,7 +33,11 @@ def queues() -> Plan[tuple[str, ...]]:
 
 
 def exists(queue: str, key: str = "") -> Call[bool]:
-    """Whether the queue exists. A queue with only waiting flow parents is found only if `key` is one of their keys."""
+    """Whether the queue exists, judging by its keys with fixed names and by the optional `key`.
+
+    A queue that holds nothing but waiting flow parents has no key with a fixed name. It is found only if `key` belongs
+    to one of those parents.
+    """
     k = keys(queue)
     names = (
         k.pending,

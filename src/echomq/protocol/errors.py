@@ -62,13 +62,17 @@ class Refusal(Enum):
     SLOT_DOWN = "CLUSTERDOWN "
     CROSS_SLOT = ".*CROSSSLOT"
     HELD_BACK = "not sent, because the node refused a call for another slot"
-    """A reply made by the client: a node's pipeline passes it to the cluster router for a call that it did not send."""
+    """The call was not sent, because its cluster node refused a call for another hash slot.
+
+    The server never sends this reply. The client's pipeline for the node creates it and passes it to the cluster
+    router.
+    """
     REPLICA = "READONLY"
     PRIMARY_DOWN = "MASTERDOWN"
     UNBLOCKED = "UNBLOCKED "
     LOADING = "LOADING "
     WRITES_WAIT = "(?:BUSY|MISCONF|NOREPLICAS) "
-    """The server is busy, or lacks disk or replicas."""
+    """The server can't accept writes for now: it is busy with a script, can't save to disk, or has too few replicas."""
     FULL = "OOM"
     NO_SCRIPT = "NOSCRIPT"
 
@@ -293,7 +297,10 @@ def without_arguments(text: str) -> str:
 
 
 def without_not_sent(error: DisconnectedError) -> str:
-    """Return the error's message without its "not sent" prefix, for use when other calls of the operation were sent."""
+    """Return the error's message without its "not sent" prefix.
+
+    The prefix would mislead if the call is part of an operation whose other calls were sent.
+    """
     return re.sub(r"^.*?not sent[:,] ", "", str(error))
 
 

@@ -21,9 +21,9 @@ from echomq.protocol.scripts import script
 
 _WAIT_MS: Final = 10_000
 _WAIT_PER_PART_MS: Final = 50
-"""A client has `_WAIT_MS`, plus this much per part, to add a flow before a worker takes over.
+"""The extra time, per part of the flow's backup, that a client gets to add a flow before a worker takes over.
 
-It is harmless if two clients add the same flow at once.
+This time is added to `_WAIT_MS`. A takeover is harmless even if two clients add the same flow at once.
 """
 
 _STORE = script("flow_backup_store")
@@ -47,7 +47,9 @@ def store(queue: str, root: str, digest: str, parts: Sequence[bytes]) -> Plan[No
     """Store a flow's backup, with one call per part."""
     for number, part in enumerate(parts, 1):
         args = (digest, number, len(parts), part, _WAIT_MS + _WAIT_PER_PART_MS * len(parts), UPLOAD_TTL_MS)
-        with suppress(ReplicationError):  # adding the root raises the same error, once the root job exists
+        # Ignore missing replica confirmations here. Adding the root job will raise the same error, at a point where
+        # that job exists.
+        with suppress(ReplicationError):
             yield Call("flow backup", (keys(queue).flow_backups,), args, as_int, _STORE, subject=root)
 
 
@@ -57,7 +59,10 @@ def abandon(queue: str, digest: str) -> Call[bool]:
 
 
 def take(queue: str) -> Plan[FlowBackup | None]:
-    """Take over one overdue backup. Unless the caller drops it, it becomes overdue again later."""
+    """Take over a flow that its sender did not finish adding in time, and return its backup, or None.
+
+    The caller must finish the flow and `drop` the backup, or it will later be offered to another worker.
+    """
     taken = yield Call("flow backup take", (keys(queue).flow_backups,), (), as_list, _TAKE, subject=queue)
     if not taken:
         return None

@@ -48,7 +48,8 @@ def guarded(call: Call[T]) -> Call[T]:
         keys = (*call.keys, *_guard_for(call.keys[0])) if call.keys else ()
         return replace(call, keys=keys, script=guarded_script(call.script))
     if call.command == "SCAN" and (guard := _guard_for(call.home)):
-        # A plain SCAN would silently find nothing on a node that no longer has the queue.
+        # Run the SCAN inside a script that declares the guard key, so that a node that no longer has the queue refuses
+        # it. A plain SCAN would silently find nothing there.
         return replace(call, command="EVAL", args=(_SCAN, 1, *guard, *call.args))
     return call
 

@@ -68,7 +68,7 @@ def flow_arguments(nodes: Sequence[NodeArgs]) -> list[Arg]:
 
 
 def add_in_steps(queue: str, parts: _Parts) -> Plan[Mapping[str, Admission]]:
-    """Add the nodes, which are given parents first, and return each one's outcome by id."""
+    """Add a flow part by part, and return each node's outcome by id. `parts` must list parents before children."""
     k, root, digest = keys(queue), parts[0][0].id, _digest(parts)
     stored, adding = k.flow_parts(digest), k.flow_adding
 
@@ -90,9 +90,13 @@ def add_in_steps(queue: str, parts: _Parts) -> Plan[Mapping[str, Admission]]:
             for number in range(1, len(parts)):
                 if (yield upload(number)):
                     break
-            accepted = yield upload(len(parts))  # send the last part even if the flow is accepted, to wait for replicas
+            # Always send the last part, even if the server has already accepted the flow, so that the sender waits for
+            # the replicas.
+            accepted = yield upload(len(parts))
         except ReplicationError:
-            yield from build(outcomes)  # build the flow, since a ReplicationError promises that it is on the primary
+            # Finish building the flow before raising, because a ReplicationError tells the caller that the flow exists
+            # on the primary.
+            yield from build(outcomes)
             raise
         except REFUSALS:
             if (yield abandon_upload(stored, digest)):
@@ -109,7 +113,10 @@ def add_in_steps(queue: str, parts: _Parts) -> Plan[Mapping[str, Admission]]:
 
 
 def abandon_upload(stored: str, digest: str) -> Call[bool]:
-    """Delete a refused flow's parts, which may be using up the server's memory. Return False if it was accepted."""
+    """Delete the uploaded parts of a flow that the server refused, to free their memory.
+
+    If the server has already accepted the flow, keep the parts and return False.
+    """
     return Call("flow abandon", (stored,), (digest,), as_flag, _ABANDON, subject=digest)
 
 
@@ -172,7 +179,10 @@ def _check(stored: str, parts: _Parts) -> Plan[dict[str, Admission]]:
 
 
 def _build(adding: str, digest: str, subject: str, outcomes: Mapping[str, Admission]) -> Plan[None]:
-    """Run build steps until the flow is built. The last call returns `outcomes`, so that observers receive them."""
+    """Have the server create the jobs of an accepted flow, one batch per call, until all of them exist.
+
+    The last call has `outcomes` as its result, so that observers of calls see them.
+    """
     step = Call("flow add", (adding,), (digest,), lambda more: None if more else outcomes, _BUILD, subject=subject)
     while (yield step) is None:
         pass

@@ -31,7 +31,10 @@ class _Backup(msgspec.Struct, frozen=True):
 
 
 def replaced_by(stored: StoredSchedule) -> dict[SchedulePlace, _Backup | None]:
-    """Map each schedule that `stored` replaced to its backup, or to None if it ran alongside `stored`."""
+    """Return the schedules that `stored` replaced, each with the backup that an older worker kept of it.
+
+    The backup is None for a schedule that ran alongside `stored`.
+    """
     return dict(stored.json("replaces", list[tuple[SchedulePlace, _Backup | None]]) or ())
 
 
@@ -41,16 +44,18 @@ def move_of(stored: StoredSchedule | None) -> _Move | None:
 
 
 def convert(stored: StoredSchedule, wanted: Container[SchedulePlace]) -> Plan[bool]:
-    """Do one step of converting a schedule that an older worker moved.
+    """Do one step of converting a schedule that an older worker moved to another queue or name.
 
-    A step advances the unfinished move, or restores a `wanted` schedule from its backup, as a resting schedule.
+    If the move is unfinished, the step continues it. Otherwise the step recreates a replaced schedule that is in
+    `wanted` from its backup, as an inactive (resting) schedule.
 
     Return False if there was nothing to do.
     """
     if move := move_of(stored):
         for _ in range(3):
             target, source, again = (yield read(move.target)), (yield read(move.source)), (yield read(move.target))
-            # The next step is valid only for a consistent snapshot, so check that the target did not change.
+            # The move's source and target are read in separate calls. Take the next step only if the target did not
+            # change in the meantime, so that the two reads are consistent.
             is_stable = (again and again.record.stamp) == (target and target.record.stamp)
             if is_stable and (step := _next_step(move, source, target)):
                 yield step
@@ -80,7 +85,8 @@ def _next_step(move: _Move, source: StoredSchedule | None, target: StoredSchedul
     elif source is None:
         fields = {"moving": "", "paused": "1" if move.paused else ""}
         return update(target, fields, NEVER if move.next_ms is None else move.next_ms)
-    # Two moves conflict. Choose the record to delete deterministically, so that all workers keep the same one.
+    # The source and the target both exist but belong to conflicting moves, so delete one of them. The choice is
+    # deterministic, so that all workers keep the same schedule.
     return delete(
         min(
             source,

@@ -60,7 +60,11 @@ def is_temporary(queue: str) -> bool:
 
 
 def add(entries: Iterable[tuple[str, str]]) -> Call[bool]:
-    """Add (queue, one of its keys without the base) pairs to the index. Return whether the write succeeded."""
+    """Add queues to the index, and return whether the write succeeded.
+
+    Each entry pairs a queue with the name of one of its keys, without the queue's prefix. Readers use that key to check
+    that the queue still exists.
+    """
     return _write(_ADD, (INDEX, INDEX_SCAN), *(word for entry in entries for word in entry))
 
 

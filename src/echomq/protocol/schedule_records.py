@@ -140,7 +140,10 @@ REPLACED: Final = (
     "resting",
     "rest",
 )
-"""The fields that are reset when a definition is replaced. The rest are history, or belong to another client."""
+"""The stored fields that are cleared when a schedule gets a new definition.
+
+All other fields are kept, because they hold the schedule's run history or belong to another client.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +176,7 @@ class ScheduleHistory:
     gap: tuple[int, int] | None = field(default=None, compare=False)
     """The most recent range of skipped slots, as (start, exclusive end)."""
     ran_ahead: tuple[tuple[int, int], ...] = field(default=(), compare=False)
-    """The first and last slot of each range of slots that ran while the server's clock was wrongly ahead."""
+    """The scheduled times that ran early because the server's clock was wrongly ahead, as (first, last) ranges."""
     resting: bool = False
     """Whether the schedule is inactive because another schedule has replaced it, or it is waiting to replace one."""
     earlier_ids: tuple[str, ...] = field(default=(), compare=False)

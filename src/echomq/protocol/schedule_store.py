@@ -44,11 +44,11 @@ class ScheduleStore:
         return self._reading is None or self._reading != self._clock()
 
     def time(self, server_ms: int) -> int:
-        """Convert a server time to the schedules' clock."""
+        """Convert a server time to the time that schedules see, which is later if a test has advanced the clock."""
         return server_ms + self._ahead_ms
 
     def seen(self, record: ScheduleRecord) -> ScheduleRecord:
-        """Convert a record that was read without the store to the schedules' clock."""
+        """Apply a test's clock offset to the times of a schedule that was read without this store."""
         return record.shifted(self._ahead_ms)
 
     def look(self, name: str) -> Call[ScheduleRecords]:
@@ -93,8 +93,8 @@ class ScheduleStore:
         )
 
     def pause(self, name: str) -> Plan[cron.Paused]:
-        # If a test has advanced the clock, pause the schedule with `put`, because the pause script would mistake a
-        # `repeat` schedule's shifted score for its slot.
+        # If a test has advanced the clock, pause a `repeat` schedule with `put` instead of the pause script. That
+        # script would take the schedule's score as its next scheduled time, but the test has shifted the score.
         while self._ahead_ms:
             records: ScheduleRecords = yield self.look(name)
             entry = records.entry

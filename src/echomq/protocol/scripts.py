@@ -37,7 +37,10 @@ NATIVE: Final = frozenset(
 
 _INCLUDE: Final = re.compile(r"^( *)-- @include ([\w ]+)\n", re.MULTILINE)
 _NO_CODE: Final = re.compile(r"\n[ \t]*(?:--(?! @include ).*)?(?=\n)")
-"""Matches a blank or comment line with its preceding line break, which is much faster to search for than `^`."""
+"""Matches a blank or comment line of Lua, together with the line break before it.
+
+A pattern that starts with a line break is much faster to search for than one that starts with `^`.
+"""
 
 
 @cache

@@ -55,7 +55,11 @@ class Rest(msgspec.Struct, frozen=True):
         return cls(since_ms, next_ms, slot, awaited, b"paused" in fields)
 
     def fields(self, owner: str | bytes) -> dict[str, str | bytes]:
-        """Return the fields that make a record inactive. Fields that could make it due are saved and cleared."""
+        """Return the hash fields to write so that a stored schedule stops firing.
+
+        The fields that could make the schedule due are cleared. Its state is saved in the field `rest`, and its owner
+        in `resting`, so that it can resume later.
+        """
         put_aside = dict.fromkeys(("owner", "slot_ms", "waits_for", "waiting"), "")
         return {"resting": owner, "rest": msgspec.json.encode(self), **put_aside}
 
@@ -101,7 +105,10 @@ class StoredSchedule:
 
 
 def linked(places: Iterable[SchedulePlace], stored: StoredSchedule | None = None) -> dict[str, str | bytes]:
-    """Return a `linked` field that lists `places`, followed by the existing links of `stored`."""
+    """Return the `linked` field to store, which lists the queues and names that a schedule has moved from or to.
+
+    `places` come first, followed by those that `stored` already lists.
+    """
     links = dict.fromkeys([*places, *(stored.links if stored else ())])
     return {"linked": msgspec.json.encode(list(links)[:_MAX_LINKS])}
 
@@ -125,7 +132,11 @@ def read(place: SchedulePlace) -> Call[StoredSchedule | None]:
 
 
 def is_marked(place: SchedulePlace) -> Call[bool]:
-    """Whether the schedule is in the `declared` set, where it stays after a cancel but not a flush or pruning."""
+    """Whether the schedule's name is in the queue's `declared` set.
+
+    The name stays there when the schedule is cancelled, but not when it is pruned or the server is flushed. This tells
+    a cancelled schedule from a lost one.
+    """
     return Call("look", (keys(place.queue).declared,), (place.name,), bool, command="SISMEMBER")
 
 
@@ -150,7 +161,10 @@ def declared_in(queue: str) -> Plan[dict[SchedulePlace, StoredSchedule]]:
 
 
 def write(place: SchedulePlace, stamp: str, kind: ScheduleKind, score: Arg, fields: Fields) -> Call[bool]:
-    """Set a record's registry, score and fields. An empty value removes a field; an empty stamp creates the record."""
+    """Write a schedule's fields, and put it in the registry `kind` with this score.
+
+    An empty value removes its field. Pass an empty `stamp` to create a schedule that does not exist yet.
+    """
     args = (place.name, stamp, kind.value, score, *(word for pair in fields.items() for word in pair))
     return Call("write schedule", cron.look(*place).keys, args, as_flag, _WRITE, subject=place.name)
 

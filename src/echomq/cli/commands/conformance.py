@@ -101,7 +101,7 @@ def conformance(
             f"{counts[ScenarioStatus.SKIP]} skipped, in {seconds:.1f} s"
         )
     if ended is not None:
-        fail(str(ended), 1)  # the JSON above already includes the error
+        fail(str(ended), 1)  # write only to stderr: with --json, the document above already includes the error
     raise typer.Exit(1 if counts[ScenarioStatus.FAIL] else 0)
 
 

@@ -17,7 +17,8 @@ from echomq.identity.errors import InvalidInputError
 
 _MAX_FILE_BYTES: Final = 16_384
 _ENCODINGS: Final = (
-    ((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE), "utf-32"),  # first, since the UTF-32 LE mark starts like UTF-16's
+    # Check UTF-32 first, because its little-endian byte order mark begins with the same bytes as UTF-16's.
+    ((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE), "utf-32"),
     ((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE), "utf-16"),
 )
 
@@ -72,7 +73,8 @@ def dash(
         with suppress(KeyboardInterrupt), serving(guarded, host, port) as address:
             print(f"The dashboard is at {address} (Ctrl-C stops it)", flush=True)
             if open_browser:
-                Thread(target=webbrowser.open, args=(address,), daemon=True).start()  # some browsers never return
+                # Open the browser in a thread, because with some browsers the call never returns.
+                Thread(target=webbrowser.open, args=(address,), daemon=True).start()
             while True:
                 time.sleep(1)  # other threads serve requests until a signal arrives
 

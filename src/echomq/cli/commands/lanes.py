@@ -178,9 +178,10 @@ def _rate(text: str) -> str | float:
 
 
 def _apply_and_reload(conn: Connector, lane: LaneInfo, change: Call[None]) -> LaneInfo:
-    """Apply a change and return the lane's effective settings.
+    """Change a setting of a lane, then read back the settings that are in effect.
 
-    They may differ from the change, because a value from the code or a longer pause can apply instead.
+    They may differ from the requested value: a limit or rate from the code may apply instead, or an earlier pause may
+    last longer.
     """
     from echomq.app.inspect import lanes as reading
 

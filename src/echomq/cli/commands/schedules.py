@@ -37,7 +37,10 @@ if TYPE_CHECKING:
 
 HEADINGS: Final = ("name", "every", "next run", ">in", ">late", "last run", "job", "in words")
 _OPTIONAL_COLUMNS: Final = ("every", "job")
-"""The columns that a narrow terminal omits. "in words" covers the timing, and a schedule's own page shows its job."""
+"""The columns to omit on a narrow terminal.
+
+The column "in words" also describes the timing, and `echomq schedules QUEUE NAME` shows the job.
+"""
 
 
 def schedules(
@@ -162,7 +165,7 @@ def _show(
 
     zone, now = zone_or_utc(info.tz or chosen_app.zone()), utc_datetime(now_ms)
     last_day = None
-    with suppress(InvalidInputError):  # the description already reports an unreadable calendar
+    with suppress(InvalidInputError):  # if the exclusions are unreadable, the schedule's description says so
         last_day = last_calendar_day(view.record.get("exclude", ""))
     fields = [
         ("schedule", view.name + (f" (job {info.job})" if info.job not in (None, view.name) else "")),
@@ -282,7 +285,7 @@ def _remove(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], 
 
 
 def _timing(view: ScheduleView, info: ScheduleInfo) -> str:
-    """Return the period or cron expression, or the raw fields if another client wrote the record."""
+    """Return a schedule's period or cron expression, or its raw stored fields if another client wrote it."""
     if info.every is not None:
         return format_duration(as_ms(info.every))
     if info.line is not None:

@@ -160,7 +160,8 @@ def send(
     _check_flags(when, timing, period)
     with _load(target, url, wire, imports) as mq:
         function = _job_named(mq, job_name)
-        # A codec may compress the payload, so the app's size limit applies to the raw arguments only without codecs.
+        # Limit the size of argument files. If the app has a codec, use the protocol's limit instead of the app's,
+        # because the codec may compress large arguments enough to fit.
         max_payload = mq.max_payload if mq.codecs.first is None else MAX_PAYLOAD
         args, kwargs = parse_arguments(function.arguments, words, arg_files or (), max_payload)
         zone = zone_of(cron, tz, mq.tz)

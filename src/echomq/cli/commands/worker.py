@@ -195,7 +195,8 @@ def worker(
         )
         if burst and reload:
             raise InvalidInputError("--burst ends when nothing is left and --reload never ends: leave one of them out")
-        # Without `exec`, only a supervisor can replace a worker that is stuck.
+        # A stuck worker restarts itself with `exec`. On a platform without `exec`, run even a single worker under a
+        # supervisor, which can replace it.
         if processes > 1 or reload or max_jobs is not None or max_rss is not None or not system.CAN_EXEC:
             from echomq.app.worker.supervisor import Supervisor
 

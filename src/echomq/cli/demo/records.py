@@ -38,7 +38,11 @@ class RecordKind(Enum):
 
 
 class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One run of a job. `target` comes from `path_as_text`, or is a name without `/` if the job has no file."""
+    """One run of a demo job.
+
+    `target` is the path of the job's file, encoded by `path_as_text`. If the job has no file, it is a placeholder name
+    without `/`.
+    """
 
     kind: RecordKind
     target: str

@@ -54,7 +54,7 @@ class Lateness(msgspec.Struct, frozen=True):
 
 @dataclass(slots=True)
 class DemoCheck:
-    """Compares the records received so far with the list of files."""
+    """Collects the records that the demo's jobs write, to check that each listed file is hashed exactly once."""
 
     roles: Roles
     files: dict[str, ListedFile]

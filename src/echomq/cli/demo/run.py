@@ -153,7 +153,7 @@ class _Run:
             time.sleep(POLL_S)  # the worker is another process, so poll
 
     def _poll(self) -> Counts:
-        """Read the counts and the new records, and show them."""
+        """Read the queues' job counts and the records of new job runs, and update the progress display."""
         counts = self._counts()
         for record in self.reader.new():
             self.check.add(record)

@@ -144,7 +144,8 @@ def _own_keys(scene: ScenarioQueue) -> None:
             try:
                 answer = scene.target.conn.run(replace(call, keys=names))
             except ServerError as error:
-                # The server itself may refuse these keys, because of an ACL or as a cross-slot call. That passes too.
+                # The server may refuse these keys before the script runs, because of an ACL or because they are in
+                # different hash slots. Such a refusal also passes the scenario.
                 if not (is_denied(error) or refusal_of(error) is Refusal.CROSS_SLOT):
                     wanted = "ERR EMQ.ENQUEUE first key must begin with emq:{queue}:"
                     scene.expect(f"the refusal under {base}", error.reply, wanted)

@@ -164,7 +164,10 @@ def _repeat_or_cron(scene: ScenarioQueue) -> None:
 
 
 def _put_plan(scene: ScenarioQueue, definition: ScheduleDefinition) -> tuple[int, str]:
-    """Register a schedule in `plans` and fire it once, leaving it due. Return its next slot and the new job's id."""
+    """Register a schedule in the `plans` registry and fire it once, with a next run that is already due.
+
+    Return the schedule's next scheduled time and the id of the job that it enqueued.
+    """
     scene.key("plans:tick")
     slot = scene.now_ms() - 10
     _put(scene, slot - 1, definition)

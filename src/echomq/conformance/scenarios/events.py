@@ -85,7 +85,8 @@ def _resubscribe(scene: ScenarioQueue) -> None:
 
         def event_received() -> bool:
             scene.run(admin.update_progress(scene.queue, job_id, "after"))
-            # On a cluster, the new connection may be to a node that receives the "before" event late. Ignore it.
+            # Ignore the "before" event, which was published before the reconnect. On a cluster it can still arrive, if
+            # the new connection is to a node that receives it late.
             if (message := events.get(0.02)) and (progress := json.loads(message.data)["progress"]) != "before":
                 received.append(progress)
             return bool(received)

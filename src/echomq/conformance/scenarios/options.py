@@ -19,7 +19,8 @@ def _parent_options(scene: ScenarioQueue) -> None:
     options = {**options_of(delay_ms=FAR_MS, group=group, lane_text="l", lane_rule="1 0 0"), "expires_in": "7"}
     leaf = Node(scene.queue, child, b"c", options=options_of(group=scene.lane("leaf")))
     scene.run(flows.add(Node(scene.queue, parent, _EXPIRING % 1, (leaf,), options=options)))
-    scene.run(admin.remove_job(scene.queue, scene.job(group=group)))  # leaves the parent as its lane's only job
+    # Add another job to the parent's lane and remove it, which leaves the waiting parent as the lane's only job.
+    scene.run(admin.remove_job(scene.queue, scene.job(group=group)))
     scene.expect_state(parent, "awaiting_children", "")
     scene.expect_state(child, "pending", "lane")
     sent_ms = scene.now_ms()

@@ -181,8 +181,8 @@ def _server_full(scene: ScenarioQueue) -> None:
     scene.expect("admissions that go on", [name for name in _ADMIT if allowed.get(name, False)], [])
     scene.expect("what would be refused", [name for name in _ALLOWED_WHEN_FULL if not allowed.get(name, True)], [])
     unflagged = [script.name for script in registered() if not script.source.startswith("#!lua")]
-    # The queue index scripts are exempt. They catch a refused write themselves, which they could not do if they
-    # declared script flags.
+    # Every script must declare flags in a `#!lua` line, except the queue index scripts. Those catch the error when the
+    # server refuses a write, which a script with flags could not do.
     scene.expect("scripts without flags", [name for name in unflagged if not name.startswith("queue_index_")], [])
 
 

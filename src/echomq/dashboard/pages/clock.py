@@ -88,7 +88,8 @@ def clock(visit: Visit) -> Page:
     total = sum(queue.schedules or 1 for queue in queues)
     places, pager = page_parts.paged(visit, range(total), _PER_PAGE)
     parts = tuple(_parts(queues, places[0], places[-1] + 1)) if places else ()
-    # Keep job counts out of the cache key, or a busy queue would be read again on every refresh.
+    # Build the cache key from the queues' names and schedules only. If it included their job counts, it would change on
+    # every refresh of a busy queue, and the cache would never be used.
     key = ("timelines", *((part.queue.name, part.schedules) for part in parts))
     lines = visit.read(key, lambda: timelines(parts))
     body = html(

@@ -30,9 +30,9 @@ _COLUMNS: Final = {
 
 
 class _Counts:
-    """Formats the sizes of failure groups consistently with their queues' counts.
+    """Formats the number of jobs in each failure group, so that it agrees with the totals shown for its queue.
 
-    A `+` is appended only if some of the queue's jobs were not counted.
+    A number ends in `+`, meaning "at least", only if some of the queue's jobs were not counted.
     """
 
     def __init__(self, visit: Visit, only_newest: int | None) -> None:

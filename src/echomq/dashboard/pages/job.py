@@ -128,7 +128,8 @@ def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
         yield page_parts.button(
             visit, "Send the signal", job.name, "ask", kind, queue=job.queue, id=job.id, signal=name
         )
-    if seen.job.hours:  # a deployment may have changed the job's hours
+    # The job is waiting for its allowed hours. Offer to recheck them, since a deployment may have changed them.
+    if seen.job.hours:
         yield page_parts.job_button(visit, "Check its hours again", "act", "promote", job)
     elif (job.state is State.SCHEDULED or job.due) and (text := _RUN_NOW.get(kind)):
         yield page_parts.job_button(visit, text, "ask" if seen.job.waits else "act", "promote", job)

@@ -107,7 +107,8 @@ def _filter_notes(visit: Visit, query: JobFilter, completed: int) -> Iterator[Ht
 def _search_progress(visit: Visit, query: JobFilter, found: Listing, counts: dict[str, int]) -> Html:
     """Render the progress of a running search.
 
-    The total comes from the queues' counts, and is omitted if the search covers only some of the jobs in its states.
+    The total is the number of jobs in the searched states, from the queues' counts. It is omitted if the search covers
+    only some of those jobs, such as those of one lane.
     """
     total = sum(counts.get(place, 0) for place in query.places)
     is_part = visit.param("after") or query.lane_id or (query.times and "completed" in query.places)

@@ -129,7 +129,9 @@ def _row(
     first = page_parts.button(
         visit, "Limit", name, "ask", "limit-lane", was=_operator_value(lane.limit, lane.limit_from), **lane_params
     )
-    if blocker is not None:  # raising the limit would only break the lane's order
+    # If a job is blocking an ordered lane, replace the Limit button with one that runs that job. Raising the limit
+    # would only break the lane's order.
+    if blocker is not None:
         key = f"{blocker.state.value} {lane.queue} {blocker.id}"
         first = Html() if blocker.hours else page_parts.button(visit, "Run now", name, "act", "promote", job=key)
     return [

@@ -76,12 +76,18 @@ def page(visit: Visit) -> Page:
 
 
 def _brief(visit: Visit, draw: Callable[[Visit, int], Html]) -> Html:
-    """Render a summary section with `draw`, or a placeholder in a preview, which only has time to read the queues."""
+    """Render a summary section of the overview with `draw`.
+
+    A preview of the page only has time to read the queues, so it shows a placeholder instead.
+    """
     return empty("Still reading.") if visit.preview else draw(visit, _SUMMARY_ROWS)
 
 
 def _stuck(queue: QueueInfo) -> bool:
-    """Return whether the queue has a problem other than a full server, which gets a single note for all queues."""
+    """Return whether the queue has a problem other than a full server.
+
+    A full server is excluded because the page reports it once, not for each queue.
+    """
     return any(problem is not QueueProblem.SERVER_FULL for problem in queue.problems)
 
 
@@ -167,7 +173,7 @@ def _running(visit: Visit, most: int) -> Html:
 
 
 def _hour(minutes: Sequence[HistoryPoint]) -> _Hour:
-    # The current minute is incomplete, so fill in its remainder from the previous minute.
+    # The current minute is incomplete. Estimate the rest of it from the previous minute's rate.
     rates, elapsed = [minute.rate for minute in minutes], minutes[-1].length.total_seconds() / 60
     rates[-1] = rates[-1] * elapsed + rates[-2] * (1 - elapsed)
     failed = [minute.failed / 60 for minute in minutes]

@@ -25,8 +25,8 @@ _COLUMNS: Final = {"Schedule": "name", "When": "full typed", "Next run": "", "La
 
 def page(visit: Visit) -> Page:
     text, needed = visit.param("name").casefold(), (visit.number("page") or 1) * page_parts.ROWS
-    # To search by name, read a brief listing (without full records) only if some queue has many schedules. Otherwise
-    # use the full records, which other pages have already read.
+    # A search by name has to read all schedules. If some queue has many, read a brief listing, which omits their stored
+    # fields. Otherwise read them in full, since other pages have already cached that result.
     is_brief = bool(text) and any(queue.schedules > page_parts.ROWS for queue in shared_reads.queues(visit))
     found, total = shared_reads.recurring(visit, brief=is_brief) if text else shared_reads.recurring(visit, needed)
     if not total and not visit.queue:
@@ -95,7 +95,7 @@ def _names(schedule: ListedSchedule) -> str:
 
 
 def _with_records(visit: Visit, schedules: Sequence[ListedSchedule]) -> list[ListedSchedule]:
-    """Read the full records of schedules that came from a brief listing, which omits them."""
+    """Read the stored fields of schedules that came from a brief listing, and return the schedules with them."""
     names = tuple((schedule.queue, schedule.view.name, schedule.kind is ScheduleKind.CRON) for schedule in schedules)
 
     def read() -> Plan[list[ListedSchedule]]:
@@ -109,7 +109,10 @@ def _with_records(visit: Visit, schedules: Sequence[ListedSchedule]) -> list[Lis
 
 
 def _infos(visit: Visit, schedules: Sequence[ListedSchedule]) -> list[ScheduleInfo]:
-    """Parse schedules and add the outcomes of their last runs, which are cached separately and may differ in age."""
+    """Convert listed schedules to `ScheduleInfo`s, including the outcome of each one's last run.
+
+    The outcomes are cached separately, so they may be older or newer than the schedules.
+    """
     infos = sorted((info_of_view(*schedule) for schedule in schedules), key=by_next_run)
     runs = tuple((info.queue, info.last_id) for info in infos)
     judged = visit.read(("last runs", runs), lambda: together(map(with_last_run, infos)))

@@ -73,7 +73,10 @@ _TRIM_DEAD = script("trim_dead")
 _PURGE_DEAD = script("purge_dead")
 
 _PARENTS_FIRST: Final = 2
-"""The reply of `obliterate.lua` when the queue still has notices or unfinished flows that other queues need."""
+"""The reply of `obliterate.lua` when it can't delete the queue yet, because parents in other queues depend on it.
+
+The queue's notices must first be delivered, and its unfinished flows added.
+"""
 
 KEEP_LINES: Final = 1_000
 """How many lines of a job's log are kept by default."""

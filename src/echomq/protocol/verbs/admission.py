@@ -27,7 +27,7 @@ _FIND = script("find_own_id")
 _ADMIT_MANY = script("admit_many")
 
 _PUT_OFF: Final = 2
-"""The reply for a job that has no run-at time, but is delayed by its deduplication key."""
+"""The reply of the admit script for a job that was sent to run now, but that its deduplication key has delayed."""
 _VERDICTS: Final = (Admission.DUPLICATE, Admission.ADMITTED, Admission.SCHEDULED)
 """The outcome for each integer that `admit_many` returns for a job."""
 _MAX_MINTS: Final = 100
@@ -224,12 +224,16 @@ def _decode_refusal_or_duplicate(item: Reply, job_id: str) -> Admission | Admitt
 
 
 def sharer_in(reply: Reply) -> str | None:
-    """Return the name of a different function whose job held the key or own id, if `admit`'s reply has one."""
+    """Return the function name in an `admit` reply, or None if it has none.
+
+    The reply has a name if the deduplication key or own id was already held by a job of a different function.
+    """
     if not isinstance(reply, list) or len(reply) < 2:
         return None
     try:
         return msgspec.json.decode(as_bytes(reply[1]), type=str)
-    except (msgspec.DecodeError, UnicodeDecodeError):  # the other payload only resembled an envelope
+    # The existing job's payload looked like an app's envelope, but its function name is not valid JSON.
+    except (msgspec.DecodeError, UnicodeDecodeError):
         return None
 
 

@@ -55,7 +55,7 @@ class _Findings:
     waiting_parents: dict[bytes, int]
     """The number of outstanding children of each waiting parent."""
     parents_of_awaited: tuple[bytes, ...]
-    """The ids of this queue's parents that still wait for a child in the batch, repeated once per such child."""
+    """For each job in the batch that a parent in this queue still waits for, that parent's id. Ids may repeat."""
 
 
 def _findings(reply: Reply) -> _Findings:
@@ -131,7 +131,8 @@ def audit(queue: str, *, mend: bool = False) -> Plan[tuple[Breach, ...]]:
     it waits for more children than this server has (protocol §8), or missed the death of a child in this queue. The
     former can be reported briefly while a flow across queues is being added.
     """
-    # `mended` is shared by all repeats of the audit, because a repeat would not find the violations already repaired.
+    # The audit starts over if the queue moves to another server. Keep one `mended` list across these runs, because a
+    # later run would not find, and so not report, the violations that were already repaired.
     k, mended = keys(queue), list[str]()
     return repeat_if_moved(k.base, lambda: _audit(k, mended if mend else [], mend=mend))
 
@@ -174,9 +175,10 @@ def _audit(k: Keys, of_queue: list[str], *, mend: bool) -> Plan[tuple[Breach, ..
 
 
 def _job_breaches(k: Keys, odd: dict[bytes, tuple[bytes, ...]]) -> Plan[list[Breach]]:
-    """Check every row, and the `odd` ids.
+    """Check every job row of the queue, and the suspect ids in `odd`. Return the violations.
 
-    `odd` maps ids that have no row, or are in the wrong lane, to the lanes in which they were found.
+    An id is suspect if it is in a set but has no row, or is in the wrong lane. `odd` maps each such id to the lanes in
+    which it was found.
     """
     breaches: list[Breach] = []
     balance = _ChildBalance()
@@ -231,7 +233,10 @@ def _child_counts(k: Keys, parent: bytes, children: Collection[bytes]) -> Call[t
 
 
 def _children_of(k: Keys, suspects: Collection[bytes]) -> Plan[dict[bytes, bytearray]]:
-    """Find these parents' children in all rows, then in all outboxes. Ids are joined by spaces, to save memory."""
+    """Find the children of the parents in `suspects`, by scanning the job rows and then the outboxes of all queues.
+
+    Return each parent's child ids joined by spaces, which takes less memory than a list.
+    """
     children = {parent: bytearray() for parent in suspects}
 
     def note(links: Pairs) -> None:

@@ -28,13 +28,19 @@ _SURPLUS = script("audit_ring_surplus")
 _PAGE: Final = 500
 
 _FEW_ACTIVE: Final = 300
-"""If a queue has at most this many active jobs, a single script call counts them."""
+"""If a queue has at most this many active jobs, a single script call counts them by lane."""
 
 _RECOUNTS: Final = 16
-"""How many recounts must agree when over `_FEW_ACTIVE` jobs are active. A single count can miss a short job."""
+"""How many recounts of a lane's active jobs must agree before its stored count is reported as wrong.
+
+This applies with more than `_FEW_ACTIVE` active jobs. Counting then takes several calls, and can miss a short job.
+"""
 
 _SEARCHES: Final = 3
-"""How many searches of the ring must miss a lane. A single search can miss a lane that is briefly closed."""
+"""How many times to search the ring for an open lane before suspecting that it is missing.
+
+A single search can miss a lane that is briefly closed.
+"""
 
 
 def _texts(reply: Reply) -> list[str]:
@@ -57,9 +63,10 @@ def _ring_length(k: Keys) -> Call[int]:
 
 
 def _each_entry(k: Keys, note: Callable[[bytes, int], object]) -> Plan[None]:
-    """Call `note(group, position)` for each ring entry.
+    """Call `note(lane id, position)` for each entry in the ring of lanes.
 
-    Pages are read from the end, so that a concurrent rotation cannot hide an entry that is waiting for its turn.
+    Workers may rotate the ring meanwhile. It is read page by page from the end, so that a rotation cannot hide a lane
+    that is waiting for its turn.
     """
     length: int = yield _ring_length(k)
     for start in reversed(range(0, length, _PAGE)):

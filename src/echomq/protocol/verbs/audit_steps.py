@@ -42,7 +42,11 @@ def _members_page(reply: Reply) -> tuple[int, bytes, Pairs]:
 def each_member(
     k: Keys, sets: Sequence[bytes], which: Literal["odd", "groups"], note: Callable[[bytes, bytes], object]
 ) -> Plan[None]:
-    """Call `note(id, group)` for the members that audit_members.lua selects. A member may be reported twice."""
+    """Scan sets of job ids, and call `note(job id, lane id)` for the ids that `which` selects.
+
+    "odd" selects the ids that are malformed, have no row or are in the wrong lane. "groups" selects the jobs that have
+    a lane. An id may be reported twice.
+    """
     done, cursor = 0, b"0"
     while done < len(sets):
         args = (which, cursor, *sets[done : done + STEP])

@@ -40,7 +40,10 @@ class Callback:
 
 
 def callback_args(*callbacks: Callback | None) -> tuple[Arg, ...]:
-    """Return three script arguments per callback, which are empty for None. If all callbacks are None, return none."""
+    """Return the script arguments for these callbacks: an id, a payload and options for each.
+
+    A callback that is None gives three empty arguments. If all of them are None, the result is empty.
+    """
     out: list[Arg] = []
     if any(callbacks):
         for callback in callbacks:
@@ -82,7 +85,10 @@ class OwedCallback:
 
 
 def owed_callbacks(queue: str, *, limit: int = 100) -> Call[tuple[bytes, ...]]:
-    """Return the oldest entries of `owed`. `OwedCallback.of` parses them."""
+    """Return the oldest entries of `owed`, the list of dead jobs whose callbacks have yet to be enqueued.
+
+    `OwedCallback.of` parses the entries.
+    """
     args = (0, integer("limit", limit, least=1) - 1)
     return Call("owed", (keys(queue).owed,), args, as_blobs, command="LRANGE", subject=queue)
 
@@ -94,14 +100,17 @@ def dead_payload(queue: str, owed: OwedCallback) -> Call[bytes]:
 
 
 def admit_callback(queue: str, entry: bytes, callback: Callback | None) -> Call[bool]:
-    """Remove an entry from `owed` and enqueue its callback, if any. Return False if another worker was first.
+    """Atomically enqueue a dead job's callback, if it has one, and remove the job's `entry` from the list `owed`.
+
+    Return False if another worker has already removed the entry.
 
     Raises `KindError` for an id that is not a job id. At `maxmemory` the call is refused before any write.
     """
     if not isinstance(entry, bytes):
         raise InvalidInputError(f"an owed callback must be bytes, not {type(entry).__name__}: {entry!r:.200}")
     k = keys(queue)
-    if callback is None:  # a plain LREM works even on a full server
+    # With nothing to enqueue, remove the entry with a plain LREM, which works even on a full server.
+    if callback is None:
         return Call("pay", (k.owed,), (1, entry), as_flag, command="LREM", subject=queue)
     return Call(
         "pay", (k.owed, k.pending), (entry, *callback_args(callback)), as_flag, _ENQUEUE_OWED_CALLBACK, subject=queue

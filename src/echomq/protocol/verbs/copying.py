@@ -16,7 +16,10 @@ _COMPARE = script("copy_compare")
 
 
 class Chunk(NamedTuple):
-    """A chunk of data for `write` or `compare`, with the number of keys read to their end and the next key's cursor."""
+    """The result of one `read`: the `data` to pass to `write` or `compare`, and the position at which to continue.
+
+    `finished` is the number of keys that were read completely, and `cursor` is the position within the next key.
+    """
 
     finished: int
     cursor: bytes

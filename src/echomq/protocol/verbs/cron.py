@@ -357,9 +357,12 @@ class ScheduleScan:
 
     cursor: tuple[int, str] | None
     doubtful: list[str]
-    """The names of the schedules that can only be checked by reading their full records."""
+    """The names of the schedules whose next run may be wrong, and which the caller must read in full to check."""
     zoned: list[tuple[str, str, int, int]]
-    """The name, zone, next slot and stored UTC offset of each remaining schedule that is not in UTC."""
+    """The other schedules that are not in UTC, so that the caller can check whether their zone's rules have changed.
+
+    Each is given as (name, zone, next scheduled time, stored UTC offset).
+    """
 
 
 SCAN_START: Final = (1, "0")
@@ -377,7 +380,7 @@ def _scanned(reply: Reply) -> ScheduleScan:
     place, cursor, found = as_list(reply)
     step = ScheduleScan((as_int(place), as_text(cursor)) if place else None, [], [])
     for schedule in as_list(found):
-        with suppress(UnicodeDecodeError):  # another client's record
+        with suppress(UnicodeDecodeError):  # skip a schedule that another client stored with text that is not UTF-8
             name, tz, slot, offset = [as_bytes(part).decode() for part in as_list(schedule)]
             if slot:
                 step.zoned.append((name, tz, int(slot), int(offset)))

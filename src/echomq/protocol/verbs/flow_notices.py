@@ -42,9 +42,10 @@ class Delivery:
         self._failure: EchoMQError | None = None
 
     def plan(self, join: Callable[[Iterable[Plan[bool]]], Plan[list[bool]]]) -> Plan[ServerError | None]:
-        """Try each entry once, and return the first refusal. A connection error is raised at the end of its round.
+        """Try once to deliver each notice in the outbox. Return the first refusal by a server, or None.
 
-        `join` runs the deliveries of a round: `together` or `in_turn`.
+        Notices are delivered in rounds of one batch each, and a connection error is raised at the end of its round.
+        `join` is the function that runs a round's deliveries: `together` or `in_turn`.
         """
         self._refusal = self._failure = None
         stuck: set[bytes] = set()
@@ -59,8 +60,8 @@ class Delivery:
             self.stuck = len(entries) - sum(gone)
             if len(entries) < limit or not fresh:
                 break
-        # If a parent that died has several parents, its death added more notices than the one in the reply, so also
-        # deliver the rest of that queue's outbox.
+        # A delivered notice may have killed a parent that has several parents of its own. That death adds a notice for
+        # each of them, but the reply holds only one, so also deliver the rest of the outbox of that parent's queue.
         while self._queues_with_new_notices and not self._failure:
             queue = self._queues_with_new_notices.pop()
             with suppress(EchoMQError):  # on failure, that queue's own workers deliver the notices
@@ -112,9 +113,9 @@ class Delivery:
 
 
 def deliver_outbox(queue: str) -> Plan[ServerError | None]:
-    """Deliver all notices now. Those that a parent's server refuses stay, and the first refusal is returned.
+    """Deliver all notices in a queue's outbox now. Refused notices stay there, and the first refusal is returned.
 
-    This is needed when jobs are deleted: such a queue often has no worker to deliver its notices, so parents would wait
-    for children that no longer exist.
+    This is needed after deleting a queue's jobs. The queue often has no worker to deliver the notices, so parents would
+    wait for children that no longer exist.
     """
     return Delivery(queue).plan(in_turn)

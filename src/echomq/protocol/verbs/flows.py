@@ -119,7 +119,10 @@ class Node:
     children: tuple[Node, ...] = ()
     on_death: OnDeath = field(default=OnDeath.FAIL_PARENT)
     shares_child: bool = False
-    """Whether this childless node also waits for the single child of the nearest earlier sibling that has a child."""
+    """Whether this node, which lists no children, shares a child with a sibling.
+
+    It then waits for the only child of the nearest earlier sibling that has one.
+    """
     priority: int = 0
     options: Options = field(default_factory=dict[str, str], hash=False)
     """The job's options, named as in `flow_add.lua`.
@@ -325,7 +328,10 @@ def _id_conflicts(queue: str, nodes: Sequence[_NodeAndParent]) -> Call[tuple[str
 
 
 def _needed(placed: _NodeAndParent, parent_of: Mapping[str, Node | None]) -> Plan[bool]:
-    """Whether a node still has to be added: not if an ancestor has finished or has recorded it."""
+    """Whether a node of a flow still has to be added.
+
+    It does not if an ancestor has already finished, or has already recorded the outcome of the node's branch.
+    """
     node, parent = placed
     while parent is not None:
         (need,) = yield _recorded(parent, [node.id])
@@ -368,9 +374,10 @@ def _add_batch(
 
 
 def _already_added(queue: str, nodes: Sequence[_NodeAndParent], outcomes: Mapping[str, Admission]) -> Plan[set[str]]:
-    """Find the nodes that need not be added again for an existing parent in another queue.
+    """Return the ids of the nodes that an earlier try has already added, for parents that exist in another queue.
 
-    Checks the child's queue and then the parent's, so that a notice in transit is seen in one of them.
+    The child's queue is checked first and the parent's second. A child that ends in the meantime, and whose notice
+    moves from one queue to the other, is then seen in at least one of them.
     """
     asked = [
         (node, parent)
@@ -552,15 +559,16 @@ def _add_flows(flows: Sequence[list[list[_NodeAndParent]]]) -> Plan[tuple[Mappin
     spread: list[list[list[_NodeAndParent]]] = []
     for levels in flows:
         queues = {node.queue for node, _ in chain(*levels)}
-        # A root's deduplication key, own id or `once` decides whether the flow is added at all, so such a root must be
-        # in the first call, which the server can still refuse.
+        # If the root has a deduplication key, an own id or `once`, that decides whether the flow is added at all. Such
+        # a root must be sent in the flow's first call, when the server can still refuse the whole flow.
         has_key = not levels[0][0][0].options.keys().isdisjoint(("dedup", "own_id", "once"))
         if len(queues) == 1 and not (has_key and (len(flows) > 1 or len(list(_parts(chain(*levels)))) > 1)):
             whole.setdefault(queues.pop(), []).extend(chain(*levels))
         else:
             spread.append(levels)
     if spread or len(whole) > 1:
-        # The first call checks its own ids before writing, so the root of a single flow needs no check here.
+        # Adding takes several calls, so check all ids for conflicts first. The root of a single flow can be skipped: it
+        # is sent in the first call, which checks its own ids before writing.
         first = 1 if len(flows) == 1 else 0
         yield from _refuse_id_conflicts(level for levels in flows for level in levels[first:])
     for queue, nodes in whole.items():
@@ -727,10 +735,11 @@ def deliver(entry: bytes) -> Call[Relayed | None]:
 
 
 def offer(entry: bytes) -> Call[Relayed | Doubted | None]:
-    """Like `deliver`, but change nothing if the parent has this death on record and is waiting again.
+    """Like `deliver`, but guard against an outdated notice of a child's death.
 
-    The result is then `Doubted`, since the child may have been reprocessed. Call `withdraw` on the child's queue; if
-    that returns False, the death stands, so `deliver` and `settle` the entry.
+    If the parent has already recorded this death and is waiting again, the child may have been retried since. Nothing
+    is changed then, and the result is `Doubted`. The caller should call `withdraw` on the child's queue. If that
+    returns False, the notice is still true, so `deliver` and `settle` it.
     """
     queue, parent, child, args = _parse_entry(entry)
 
@@ -743,10 +752,10 @@ def offer(entry: bytes) -> Call[Relayed | Doubted | None]:
 
 
 def withdraw(queue: str, entry: bytes, child: str) -> Call[bool]:
-    """Return whether a doubted entry is outdated, and if so remove it from this queue's outbox.
+    """Return whether a notice for which `offer` gave `Doubted` is outdated, and if so remove it from the outbox.
 
-    It is outdated if the child is live, or if another pump or `reprocess_job` already removed it. Do not settle it
-    then: that could remove the identical entry of a later death.
+    The notice is outdated if the child is live again, or if another pump or `reprocess_job` has already removed it. Do
+    not call `settle` for an outdated notice: if the child has died again, that could remove the new, identical notice.
     """
     args = (entry, check_job(child))
     return Call("flow withdraw", (keys(queue).outbox,), args, lambda reply: reply == 1, _WITHDRAW, subject=queue)

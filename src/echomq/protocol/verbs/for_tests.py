@@ -48,7 +48,11 @@ def keys_with_windows(queue: str) -> Plan[set[bytes]]:
 
 
 def make_due(queue: str, span_ms: int, held_keys: Iterable[bytes] = ()) -> Call[MovedTimes]:
-    """Atomically move all scheduled jobs, schedules, lane rests and `held_keys` windows `span_ms` earlier."""
+    """Atomically move a queue's due times `span_ms` earlier.
+
+    This moves scheduled jobs, schedules, the times at which resting lanes reopen, and the deduplication and rate limit
+    windows in `held_keys` (from `keys_with_windows`).
+    """
     k = keys(queue)
     args: tuple[Arg, ...] = (integer("span_ms", span_ms, least=1, most=MAX_SHIFT_MS), *held_keys)
     return fitted(

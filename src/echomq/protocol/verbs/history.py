@@ -19,9 +19,9 @@ _decode: Final = msgspec.msgpack.Decoder(list[int]).decode
 
 
 class Totals(NamedTuple):
-    """The statistics of one period: seven sums, then two maxima.
+    """The statistics of the runs in one period. The `max_` fields are maxima, and the others are sums.
 
-    `runs` and `waits` are the numbers of samples that `run_us` and `wait_ms` add up.
+    `run_us` is the total of `runs` measured run times, and `wait_ms` is the total of `waits` measured waiting times.
     """
 
     completed: int = 0
@@ -39,7 +39,10 @@ _NO_RUNS: Final = Totals()
 
 
 class Ring(NamedTuple):
-    """A ring buffer of hash fields, with one field per period. `history_add.lua` uses the same numbers."""
+    """The layout of a ring buffer in a job name's history hash: `size` fields, each for one period of `period_ms`.
+
+    `history_add.lua` uses the same numbers.
+    """
 
     letter: str
     period_ms: int

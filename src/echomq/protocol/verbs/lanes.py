@@ -90,14 +90,21 @@ def claim(queue: str, *, lease_ms: int = LEASE_MS) -> Call[Claimed | None]:
 
 
 def claim_weighted(queue: str, *, lease_ms: int = LEASE_MS) -> Call[Claims]:
-    """Claim min(weight, depth, limit - active) jobs from the next lane, under one deadline."""
+    """Claim one turn's worth of jobs from the next open lane, all with the same lease deadline.
+
+    The number of jobs is the lane's weight, or fewer if it has fewer pending jobs or would exceed its concurrency
+    limit.
+    """
     k = keys(queue)
     args = (k.base, span("lease_ms", lease_ms, least=1), "weighted")
     return Call("weighted claim", (k.ring, k.active), args, claims_of, _CLAIM, subject=queue)
 
 
 def with_default_weight(claim_many: Call[Claims], weight: int) -> Call[Claims]:
-    """Return a `jobs.claim_many` in which the flat jobs, and each lane without a weight, get `weight` jobs per turn."""
+    """Return a variant of a `jobs.claim_many` call that takes `weight` jobs per turn by default.
+
+    The default applies to each lane that has no weight of its own, and to the jobs that are in no lane.
+    """
     args = (*claim_many.args, integer("weight", weight, least=1))
     return Call("claim", claim_many.keys, args, claims_of, _CLAIM_FOR_BATCHES, subject=claim_many.subject)
 

@@ -22,8 +22,9 @@ _MARK_LAPSE_CAUSE = script("mark_lapse_cause")
 class LapseRules:
     """The rules that a sweep of expired leases applies in addition to `max_stalled`.
 
-    An expired lease is first extended once by `reprieve_ms`, in case its holder could not reach the server. A job is
-    dead after `max_alone` stalls of runs marked `alone` or `crashed`. No stall is counted for a run marked `stopping`.
+    An expired lease is first extended once by `reprieve_ms`, in case its worker could not reach the server. The other
+    rules use the marks of `mark_lapse_cause`. A job is dead after `max_alone` stalls in which it ran in a process by
+    itself (`alone`) or its process died (`crashed`). No stall is counted if its worker was shutting down (`stopping`).
     """
 
     max_alone: int
@@ -44,14 +45,20 @@ class Recovery(Sweep):
 def mark_lapse_cause(
     queue: str, runs: Iterable[Claimed], mark: Literal["alone", "crashed", "stopping"]
 ) -> Call[tuple[str, ...]]:
-    """Record how to interpret an expired lease of these runs. Return the ids of the jobs that the caller has lost."""
+    """Store a mark on these running jobs that decides how a stall is counted if their leases expire.
+
+    Return the ids of the jobs that were not marked, because the caller no longer holds their claims.
+    """
     return Call(
         "mark_lapse_cause", (keys(queue).active,), (mark, *_tokens(runs)), as_texts, _MARK_LAPSE_CAUSE, subject=queue
     )
 
 
 def end_delay(queue: str, job: Claimed) -> Call[bool]:
-    """Make a job that was delayed under this claim pending now. Return False if the job is still active."""
+    """End the delay of a job that the caller claimed and then delayed, making it pending now.
+
+    Return False if the job is still active under that claim.
+    """
     return Call("end_delay", (keys(queue).schedule,), tuple(_tokens([job])), as_flag, _END_DELAY, subject=job.id)
 
 

@@ -70,7 +70,10 @@ def split_type(value: bytes) -> tuple[str | None, bytes]:
 
 
 def digest_of(payload: bytes) -> str:
-    """Hash the payload that a memo belongs to. The expiry is excluded, because the first memo entry removes it."""
+    """Return the hash of a job's payload, which ties a memo to the payload that it was recorded for.
+
+    The job's expiry is not hashed, because recording the first memo entry removes it from the payload.
+    """
     expiry = _EXPIRY.search(payload, max(0, len(payload) - 40))
     return sha256(payload if expiry is None else payload[: expiry.start()] + b"}").hexdigest()[:32]
 
@@ -78,9 +81,10 @@ def digest_of(payload: bytes) -> str:
 def load(
     queue: str, job_id: str, token: int, payload: bytes, age_ms: int = 0
 ) -> Plan[tuple[Standing, dict[str, bytes]]]:
-    """End the job's wait, if any, and return its memo values by entry. A signal that timed out has an empty value.
+    """Load a job's memo at the start of a run, and end the job's wait, if any.
 
-    The run began `age_ms` ago.
+    Return the run's status and the memo's values by entry name. A signal that timed out has an empty value. `age_ms` is
+    how long ago the run began.
     """
     row = keys(queue).job(check_job(job_id))
     standing, *whole = yield Call(
@@ -154,12 +158,19 @@ def signal(queue: str, job_id: str, name: str, value: bytes, *, max_bytes: int) 
 
 
 def timeout_entry(entry: str, number: int) -> str:
-    """Return the name of the entry that stores a signal's `number`th timeout when the job waits for it again."""
+    """Return the name of the memo entry that records the `number`th timeout of the signal `entry`.
+
+    Such an entry is written when the job waits for the signal again after a timeout.
+    """
     return f"timeout:{entry.partition(':')[2]}:{number}"
 
 
 def signal_again(queue: str, job_id: str, token: int, entry: str, timeout: str) -> Call[Standing]:
-    """Move the timeout in a signal's `entry` to the entry `timeout`, so that the signal can still be received."""
+    """Let a job wait again for a signal that has timed out.
+
+    The timeout is recorded in the signal's memo `entry`, which makes the server refuse the signal. This moves it to the
+    separate entry `timeout`.
+    """
     row, args = keys(queue).job(check_job(job_id)), (job_id, token, entry, timeout)
     return Call("signal again", (row,), args, _standing, _SIGNAL_AGAIN, subject=job_id)
 

@@ -34,7 +34,7 @@ FORGET_MS = 300_000
 """A worker is dropped from the registry after this long without a heartbeat."""
 
 AHEAD_MS = 60_000
-"""A registry entry dated more than this far in the future is ignored, as a leftover from another client."""
+"""A worker's heartbeat is ignored if it is dated more than this far in the future, as a leftover of another client."""
 
 _HEARTBEAT = script("worker_heartbeat")
 _WORKERS = script("workers")
@@ -43,7 +43,11 @@ _RENEW_LEASES = script("renew_leases")
 
 @dataclass(frozen=True, slots=True)
 class KeptLeases:
-    """A lease renewal's result: the ids not extended (stale, not active or gone), and each cancel request's reason."""
+    """The result of `keep_leases`.
+
+    `lost` has the ids of the jobs whose leases were not extended, because they were claimed again, are not active or
+    are gone. `cancelled` maps the id of each job that has a cancel request to the request's reason.
+    """
 
     lost: tuple[str, ...]
     cancelled: dict[str, str]

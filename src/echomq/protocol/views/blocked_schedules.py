@@ -1,4 +1,7 @@
-"""Read the schedules that an unfinished job has blocked for four slots, or for an hour (protocol §9)."""
+"""Read the schedules that can't enqueue their next run, because an earlier job is unfinished (protocol §9).
+
+A schedule counts as blocked once this has lasted for four scheduled times, or for an hour.
+"""
 
 from __future__ import annotations
 

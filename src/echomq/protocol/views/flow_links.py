@@ -39,10 +39,10 @@ class Links(NamedTuple):
 
 
 def links(queue: str, ids: Sequence[str], child: str, most: int) -> Call[list[Links]]:
-    """Read the links of the given jobs, skipping jobs that don't exist.
+    """Read the parents and children of the given jobs, skipping jobs that don't exist.
 
-    For each outcome, a job's finished children are all listed if there are at most `most` of them. If there are more,
-    only `child` is listed, plus a sample if `ids` is a single job.
+    A job's finished children are grouped by outcome. A group of at most `most` children is listed in full. Of a larger
+    group, only the job `child` is listed, plus a sample if `ids` names a single job.
     """
     args: tuple[Arg, ...] = (child, most, *ids)
     return Call("survey flow", (keys(queue).pending,), args, partial(_links, queue), _VIEW_FLOW_LINKS, subject=queue)

@@ -145,7 +145,8 @@ def from_row(
     at_ms = score_ms(at)
     is_ahead = state in (State.SCHEDULED, State.PENDING) and (at_ms or 0) > now_ms
     token, _, hours = (text_or_none(field(b"hours")) or "").partition(" ")
-    # With a different token, the `hours` field is left over from an earlier claim.
+    # The `hours` field starts with the token of the claim that wrote it. Ignore the field if the job has been claimed
+    # again since.
     is_closed = is_ahead and token == str(attempts)
     slot = _SLOT.search(field(b"payload_end") or field(b"payload", b"")[-64:])
     return JobView(

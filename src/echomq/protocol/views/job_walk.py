@@ -20,14 +20,17 @@ Mark: TypeAlias = tuple[str, bytes]
 START: Final[Mark] = ("", b"")
 
 _IN_THE_SET: Final = "-1"
-"""The placeholder cursor in the mark of a parent that was read from `flow:parents` rather than found by a scan."""
+"""The cursor in a pagination position (`Mark`) while waiting parents are being read from the set `flow:parents`.
+
+Any other cursor belongs to the keyspace scan that follows, for parents that are missing from that set.
+"""
 
 _VIEW_JOBS_AFTER: Final = script("view_jobs_after")
 
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """A page of jobs, each with the mark from which to continue after it. `next` is None on the last page."""
+    """A page of jobs, each with the position from which to continue after it. `next` is None on the last page."""
 
     jobs: list[tuple[Mark, JobView]]
     next: Mark | None

@@ -47,7 +47,10 @@ class LaneView:
     limit_from: SetBy | None = None
     rate_from: SetBy | None = None
     waits_for: str | None = None
-    """The job that an ordered lane waits for until `opens_ms`. Such a wait does not set `opens_after_pause`."""
+    """The id of the job that an ordered lane is waiting for, until `opens_ms`.
+
+    This wait does not count as a pause, so it leaves `opens_after_pause` False.
+    """
     waits_for_retry: bool = False
 
 
@@ -152,7 +155,11 @@ def samples(name: str, size: int) -> Plan[tuple[LaneSample, ...]]:
 
 
 def _by_kind(resting: LaneSample) -> list[LaneSample]:
-    """Group resting lanes by cause: rate limit reached, timed pause, waiting for a job, or rest already over."""
+    """Split a sample of resting lanes by why they are closed.
+
+    The groups are the lanes that have used up their rate, are in a timed pause, are waiting for a job, or are already
+    due to reopen.
+    """
     kinds: dict[tuple[bool, ...], list[LaneView]] = {}
     for lane in resting.lanes:
         kind = lane.opens_ms is None, lane.opens_after_pause, lane.waits_for is None, lane.waits_for_retry

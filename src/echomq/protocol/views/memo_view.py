@@ -61,7 +61,10 @@ def recorded(seen: JobDetails) -> Plan[list[Recorded]]:
 
 
 def run_times(seen: JobDetails) -> list[tuple[str, int]]:
-    """Return when a job that resumes was due (D), began a run (R) and began a wait (W), oldest first."""
+    """Return the history of a job that resumes as (event, time) pairs, oldest first.
+
+    The event is "D" when the job became due, "R" when a run began, and "W" when a wait began.
+    """
     last, _, text = seen.row["runs"].text.partition(" ") if "runs" in seen.row else ("", "", "")
     found: list[tuple[str, int]] = []
     if (at_ms := number(last.encode())) is not None:

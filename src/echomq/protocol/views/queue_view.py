@@ -20,7 +20,10 @@ LIVE_MS = 15_000
 """A worker counts as alive for this long after its last heartbeat, that is, until it has missed three heartbeats."""
 
 QUIET_MS = 10_000
-"""For this long after a heartbeat, a worker counts as alive however short its lease is. Heartbeats are 5 s apart."""
+"""The minimum time after a heartbeat for which a worker counts as alive. Heartbeats are 5 s apart.
+
+A worker with active jobs otherwise stops counting as alive once it has been silent for a lease, which may be shorter.
+"""
 
 MANY_DEAD = 1_000
 """The number of dead jobs that triggers a warning, unless the queue has a retention limit."""
@@ -84,7 +87,10 @@ class QueueView:
     cancelled: int
     """How many of the jobs counted in `failed` were cancelled, or died because a child was cancelled."""
     blocked_entries: int
-    """The number of due entries in `metrics:blocked`. If it is 0, no schedule is blocked."""
+    """The number of schedules that may be blocked by an unfinished job: the due entries in `metrics:blocked`.
+
+    If it is 0, no schedule is blocked.
+    """
     due: int
     """The number of scheduled jobs and schedules that are due."""
     unfinished_sends: int
