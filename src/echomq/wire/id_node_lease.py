@@ -161,7 +161,7 @@ def join(target: Target, user: object) -> NodeLease:
 
 
 def leave(lease: NodeLease, user: object) -> bool:
-    """Remove a user. Return True for the last one, which must then run `give_back`."""
+    """Unregister a connector that shares the lease. Return True if it was the last, and so must run `give_back`."""
     with _registry_lock:
         lease.users.discard(user)
         if lease.users:

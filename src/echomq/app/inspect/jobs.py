@@ -138,7 +138,7 @@ class JobInfo:
 
 
 @dataclass(slots=True)
-class _JobContext:
+class _RelatedData:
     """The data, besides a job's row, that is needed to describe the job."""
 
     seen: QueueView | None = None
@@ -220,7 +220,7 @@ def info_of_details(
 
 def info_of_row(job: JobView) -> JobInfo:
     """Describe a job from its row alone: without `why`, and without the name of its lane."""
-    return _info(job, _JobContext())
+    return _info(job, _RelatedData())
 
 
 def _attempt_info(run: FailedAttempt) -> AttemptInfo:
@@ -228,9 +228,9 @@ def _attempt_info(run: FailedAttempt) -> AttemptInfo:
     return AttemptInfo(*times, run.worker, run.error, run.error_class, step)
 
 
-def _read_context(queue: str, jobs: Sequence[JobView], scope: Scope | None = None) -> Plan[_JobContext]:
+def _read_context(queue: str, jobs: Sequence[JobView], scope: Scope | None = None) -> Plan[_RelatedData]:
     """Read the data needed to describe these jobs. Without a `scope`, failed children are sought only in `queue`."""
-    context = _JobContext()
+    context = _RelatedData()
     lane_ids = sorted({job.lane_id for job in jobs if job.lane_id and minted_ms(job.lane_id) is not None})
     with suppress(ServerError):  # a job can be described even if another key of its queue is damaged
         context.lanes = {lane.id: lane for lane in (yield from lane_view.lanes(queue, lane_ids))}
@@ -244,7 +244,7 @@ def _read_context(queue: str, jobs: Sequence[JobView], scope: Scope | None = Non
     return context
 
 
-def _info(job: JobView, context: _JobContext) -> JobInfo:
+def _info(job: JobView, context: _RelatedData) -> JobInfo:
     lane, seen = context.lanes.get(job.lane_id or ""), context.seen
     read = envelope_of(job.payload)
     envelope = read if isinstance(read, Envelope) else None

@@ -421,8 +421,8 @@ def _accept(levels: Sequence[Sequence[_NodeAndParent]], digest: str, parts: Sequ
                 _ADD, root.queue, levels[0], keys(root.queue).flow_backup(digest)
             )
         except StateError as error:
-            # Retry if the backup disappears, which happens if this sender stalls, or if another sender finishes adding
-            # the same flow.
+            # A flow is first uploaded as a backup, from which its jobs are added. Retry if that backup has disappeared,
+            # which happens if this sender stalls, or if another sender finishes adding the same flow.
             if refusal_of(error) is not Refusal.NO_FLOW_COPY or not (tries := tries - 1):
                 raise
         else:
