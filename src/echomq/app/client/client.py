@@ -223,7 +223,7 @@ class Client:
         return self._backend.test_prefix + self._prefix, tuple(known)
 
     def queue_of(self, job_id: str) -> Plan[str | None]:
-        """Return the plan that finds a job's queue. Raises `IdError` for an invalid id."""
+        """Find a job's queue when passed to `run`. Raises `IdError` for an invalid id."""
         return self._queue_of(check_job(job_id))
 
     def _queue_of(self, job_id: str) -> Plan[str | None]:
@@ -250,7 +250,7 @@ class Client:
     def admit(self, name: str, queue: str, payload: bytes, options: SendOptions) -> Admitted:
         """Enqueue a payload under a new id. The reply has that id, or the id of the job holding the dedup key.
 
-        Raises like `run`. If the reply is lost and resending cannot help, the job's id is added to the error as a note.
+        Raises like `run`. If the reply is lost and resending fails or is unsafe, the error has the job's id as a note.
         """
         job = new_send(name, queue, options, self._result_ttl_ms(name))
         return send(self, job, options.without_expiry(payload))
@@ -320,14 +320,14 @@ class Client:
         )
 
     def close(self) -> None:
-        """Close the connection of blocking calls, as the end of `with mq:` does. The next call opens a new one.
+        """Close the connection that blocking calls use, as leaving `with mq:` does. The next call opens a new one.
 
         A `get()` that is still waiting raises `DisconnectedError`.
         """
         self._backend.connections.close()
 
     async def aclose(self) -> None:
-        """Close the connections of this event loop and of blocking calls, as the end of `async with mq:` does."""
+        """Close this event loop's connections and the one for blocking calls, as leaving `async with mq:` does."""
         await self._backend.connections.aclose()
 
     def __enter__(self) -> Self:
@@ -347,7 +347,7 @@ class Client:
         await self.aclose()
 
     def ahead_ms(self) -> int | None:
-        """Return how far the schedule clock is ahead of the server's: 0 unless a test has advanced it."""
+        """Return how far a test's clock is ahead of the server's: 0 outside a test, None while it is being advanced."""
         test = self._backend.test
         return 0 if test is None else test.ahead_ms()
 

@@ -1,6 +1,6 @@
 """Batch the jobs that one event loop sends concurrently into a few calls per queue.
 
-Each caller gets its own verdict or error. A queue's jobs are enqueued in the order they were sent. A send that is
+Each caller gets its own reply or error. A queue's jobs are enqueued in the order they were sent. A send that is
 cancelled before its batch goes out is dropped.
 """
 

@@ -91,7 +91,7 @@ class _LoopConnector:
 class Connections:
     """An app's server and its connectors. A forked child opens its own.
 
-    `wire` defaults to the URL's, then to "auto".
+    `wire` defaults to the wire version in the URL, or to "auto" if the URL has none.
     """
 
     def __init__(

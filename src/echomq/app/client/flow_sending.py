@@ -29,7 +29,7 @@ _TRIES: Final = 3
 FlowSent = tuple[tuple[Node, ...], Admitted]
 """A sent flow's jobs with their ids, and the server's reply.
 
-The reply has the id of the flow's last job, or of an existing job that already holds the last job's key.
+The reply has the id of the flow's last job, or of an existing job with the same dedup key or own id.
 """
 
 
@@ -54,8 +54,8 @@ async def asend_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
 def flow_plan(backend: Backend, tops: Sequence[Planned], minted: str = "", link: Options = NO_MAP) -> Plan[FlowSent]:
     """Add a flow.
 
-    Its last job gets the id `minted`, if that is given and the job has no id yet. `link` holds extra options for the
-    last job, which link it to the job that gathers it.
+    Its last job gets the id `minted`, if that is given and the job has no id yet. If another job gathers the flow,
+    `link` holds the options that make the last job a child of that job.
     """
     clock, expires = (
         backend.server_clock,
@@ -84,9 +84,9 @@ class _Numbering:
         self._ids: Iterator[str] = iter(others if chosen else [minted or first, *others])
         self._now_ms = now_ms
         self._shared: dict[int, dict[str, str]] = {}
-        """For each job that has several parents, its options dict, to which the further parents are added.
+        """The options of each child that has several parents, keyed by those parents' `Planned.shares` number.
 
-        The key is the `Planned.shares` number that those parents have in common.
+        Each further parent is recorded in these options.
         """
         self.nodes, options = self._siblings(tops)
         options[0].update({**link, "once": "1"} if chosen else link)
@@ -95,7 +95,7 @@ class _Numbering:
         """Return the siblings' nodes and their option dicts, which the caller may still extend."""
         nodes: list[Node] = []
         all_options: list[dict[str, str]] = []
-        previous_shares = 0  # the `shares` number of the child that the previous sibling waits for
+        previous_shares = 0  # the previous sibling's `Planned.shares`, if a child can be shared with it
         # Siblings get ascending ids, because their results are ordered by id.
         for planned, job_id in [(sibling, sibling.job.options.id or next(self._ids)) for sibling in siblings]:
             job, sent = planned.job, planned.job.options

@@ -20,8 +20,8 @@ class Hours:
         tz: The time zone, as an IANA name or a `ZoneInfo`.
         days: The weekday field of a cron line, such as `"mon-fri"`, which may also be written `"Mo-Fr"`.
             Default: every day.
-        exclude: What to leave out, as for a schedule: dates, cron lines, or a calendar such as `holidays.US()`.
-            A calendar is read at once, for two years.
+        exclude: What to leave out, as for a schedule: dates, cron lines, or a calendar such as `holidays.US()`. The
+            next two years of a calendar are read immediately.
 
     Raises:
         InvalidInputError: The hours cannot be parsed, or do not open within two years.

@@ -65,7 +65,7 @@ class Lane:
     def limit(self, n: float | None) -> None:
         """Run at most `n` of the lane's jobs at once, across all workers, whatever their `lane_limit` says.
 
-        None returns to the `lane_limit`, if there is one. `math.inf` exempts the lane from it.
+        With None, `lane_limit` applies again, if there is one. `math.inf` exempts the lane from it.
         """
         call = lanes.limit(self._mq.checked_queue(self.queue), self.id, n, name=self.name)
         self._mq.warn_on_a_loop("limit")
@@ -78,7 +78,7 @@ class Lane:
     def rate(self, rate: str | float | None) -> None:
         """Start the lane's jobs no faster than "10/s" or "100/1m", across all workers, whatever their `lane_rate` says.
 
-        None returns to the `lane_rate`, if there is one. `math.inf` exempts the lane from it.
+        With None, `lane_rate` applies again, if there is one. `math.inf` exempts the lane from it.
         """
         call = lanes.rate(self._mq.checked_queue(self.queue), self.id, rate, name=self.name)
         self._mq.warn_on_a_loop("rate")

@@ -1,4 +1,4 @@
-"""`Send` and `Planned`: a job's data before it is sent. Every send path takes these, and passes the options on."""
+"""`Send` and `Planned`: a job's data before it is sent. Every send path takes these, and forwards their `options`."""
 
 from __future__ import annotations
 

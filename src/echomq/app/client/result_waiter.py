@@ -1,8 +1,8 @@
 """Wait for jobs to end, with one subscription per queue and event loop.
 
 A job's end is published on the queue's `results` channel. The job's status is read when such a message arrives. In case
-a message is lost, the awaited jobs are also polled once a second, up to a thousand per call. With no waiters, polling
-stops and the subscription is soon dropped.
+a message is lost, the awaited jobs are also polled once a second, in batches of up to a thousand. With no waiters,
+polling stops and the subscription is soon dropped.
 """
 
 from __future__ import annotations

@@ -46,8 +46,8 @@ class Dedup:
     Args:
         key: Any printable text.
         window: Release the key this long after the send, if the job has not ended by then.
-        replace: Give a waiting job the new send's function, arguments and stored options, and the earlier of the two
-            times. It keeps its id, lane and priority. If the job is running, one more run follows it.
+        replace: Give a waiting job the new send's function, arguments and stored options, and its due time if that is
+            earlier. The job keeps its id, lane and priority. If it is running, one more run follows.
 
     Example:
         ```python
@@ -101,7 +101,7 @@ class SendOptionsDict(TypedDict, total=False):
     dedup: str | Dedup | None
     """A key or a `Dedup`. No job is added while another job in the queue holds the key."""
     max_attempts: int | None
-    """How often the job may fail before it is dead."""
+    """How many times the job may fail before it is dead."""
     expires: Seconds | None
     """How long after it was first due the job may still start. `math.inf` means no limit."""
     during: Hours | None
@@ -117,11 +117,11 @@ class SendOptionsDict(TypedDict, total=False):
     id: str | None
     """An id from `mint()`, so that you know it before the send. A repeated send is treated as with `own_id`."""
     on_success: JobOrName
-    """A job, with any options, or its name, to run with a `Success` after this one completes."""
+    """The job (options allowed) or job name to call with a `Success` after this job completes."""
     on_failure: JobOrName
-    """A job, with any options, or its name, to run with a `Failure` after each failed attempt."""
+    """The job (options allowed) or job name to call with a `Failure` after each failed attempt."""
     on_dead: JobOrName
-    """A job, with any options, or its name, to run with a `Failure` when this one dies for any reason."""
+    """The job (options allowed) or job name to call with a `Failure` when this job dies for any reason."""
 
 
 class Place(Enum):
@@ -141,9 +141,9 @@ class Use(Flag):
     """Where an option is allowed, besides on a single send."""
 
     JOB = auto()
-    """The option is allowed in `@mq.job(...)`, and that default is sent with every job."""
+    """The option may have a default in `@mq.job(...)`, which is sent with every job."""
     CODE = auto()
-    """The option is allowed in `@mq.job(...)`, but that default is not sent with each job.
+    """The option may have a default in `@mq.job(...)`, which is not sent with each job.
 
     It is kept in the field of the same name in the job's `JobOptions`.
     """

@@ -1,7 +1,7 @@
 """Keeps the order of jobs that are sent together to ordered lanes.
 
-A lane sorts the jobs that have arrived by id. Its jobs must therefore be assigned ids, and also arrive, in the given
-order.
+A lane sorts by id, but only among the jobs that have arrived. Its jobs must therefore be assigned ids, and also arrive,
+in the given order.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Announce added and cancelled jobs to this process's observers and, with events on, on the queue's channel.
+"""Announce added and cancelled jobs to this process's observers and, with `events=True`, on the queue's channel.
 
 The runtime is imported lazily: a program that has not imported it cannot have observers.
 """

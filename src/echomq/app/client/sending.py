@@ -275,8 +275,8 @@ class _Batch:
     def may_overlap(self) -> bool:
         """Whether to prepare the next batch while this one is being sent.
 
-        False if this batch is not full, so that it is probably the last. With flows in the batch, it is False only if
-        one of them uses an ordered lane, because the next batch's ids must then be created after that flow's.
+        Without flows, true if this batch is full, since otherwise it is probably the last. With flows, true unless one
+        of them uses an ordered lane, because the next batch's ids must then be created after that flow's.
         """
         if self._flows:
             return not any_ordered(self._sends[at] for at in self._flows)

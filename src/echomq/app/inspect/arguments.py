@@ -53,7 +53,7 @@ class ValueWriter:
         return [f"(encoded by {call.codec}{', which cannot decode it' * tried})"]
 
     def opened(self, call: Envelope) -> Envelope:
-        """Return the envelope with its arguments decoded and no codec, or unchanged if it cannot be decoded."""
+        """Return the envelope with its arguments decoded and `codec` cleared, or unchanged if it cannot be decoded."""
         if call.codec is None or self.codecs is None or (codec := self.codecs.get(call.codec)) is None:
             return call
         try:

@@ -1,7 +1,7 @@
 """Find the dead jobs that must be retried along with a given job, so that its flow does not stay stuck.
 
-Retrying a job also retries the children whose failure killed it, and the parents that die with it, unless they were
-cancelled. The same rule applies recursively to each of those jobs.
+Retrying a job also retries the children whose failure killed it, and the parents that die with it, except cancelled
+parents. The same rule applies recursively to each of those jobs.
 """
 
 from __future__ import annotations

@@ -35,7 +35,7 @@ class QueueProblem(StrEnum):
     SERVER_FULL = "server_full"
     """The server is at `maxmemory`, and takes no new job. Exit code 5."""
     NOT_LOADED = "not_loaded"
-    """No live worker can load a job process for a job that is next in line. Exit code 0, and 6 with `--here`."""
+    """No live worker can load a job process for a job that is next in line. Exit code 0, or 6 with `--here`."""
 
 
 def problems(

@@ -39,7 +39,7 @@ class HistoryPoint:
     mean_wait: timedelta | None
     """The mean time from a job's due time to its first start.
 
-    It is based on a sample once a worker runs over 8 jobs of one name per second.
+    It is based on a sample if a worker runs more than 8 jobs of one name per second.
     """
     max_wait: timedelta | None
     """The longest time from a job's due time to its first start."""

@@ -58,7 +58,7 @@ class AttemptInfo:
 
 @dataclass(frozen=True, slots=True)
 class StepInfo:
-    """A step, cursor or wait that a job that resumes has recorded."""
+    """A step, cursor or wait recorded by a job that resumes."""
 
     name: str
     """The name that the job gave the step, cursor or wait."""
@@ -114,7 +114,7 @@ class JobInfo:
     stalled: int | None = None
     """How many times the job has stalled, that is, lost its worker."""
     failed_attempts: tuple[AttemptInfo, ...] | None = field(default=None, repr=False)
-    """The job's first and latest 19 failed attempts, oldest first, even from before a `retry()`. None in listings."""
+    """The first failed attempt and the latest 19, oldest first, even from before a `retry()`. None in listings."""
     result: Any = field(default=None, repr=False)
     """The job's return value. Listings have it as plain JSON, unless it is over 4 kB or a codec has encoded it."""
     own_id: str | None = None
@@ -122,7 +122,7 @@ class JobInfo:
     priority: int | None = None
     """The job's priority, from -100 to 100."""
     steps: tuple[StepInfo, ...] | None = field(default=None, repr=False)
-    """The steps, cursors and waits that a job that resumes has recorded, oldest first. None in listings."""
+    """The steps, cursors and waits recorded by a job that resumes, oldest first. None in listings."""
     placeholders: tuple[tuple[int | str, str], ...] = field(default=(), repr=False)
     """The arguments that are filled with children's results, such as `(0, "results()")`. They are None in `args`."""
     attempt: int | None = None

@@ -1,6 +1,6 @@
 """A queue summary for operators: totals that include lanes, why jobs are held back, and job names.
 
-The plans here are read-only and run on blocking and async connectors.
+The queries here are read-only and run on blocking and async connectors.
 """
 
 from __future__ import annotations
@@ -168,7 +168,7 @@ class QueueOverview:
 
     @property
     def _open(self) -> Backlog:
-        """The pending jobs that are not held back by a lane. Its `why` is set if the whole queue is held back."""
+        """The backlog of pending jobs that no lane holds back. Its `why` is set if the whole queue is held back."""
         seen, head = self.seen, self.seen.oldest_pending
         flat = Backlog(None, seen.pending, head, seen.oldest_due_ms or minted_ms(head or ""))
         parts = [backlog for backlog in (flat, *self.in_lanes) if backlog.jobs and not backlog.why]
@@ -263,14 +263,14 @@ def _backlog(queue: str, sample: LaneSample) -> Plan[Backlog]:
 def _total(counts: list[int], lanes: int) -> int:
     """Estimate the total over all `lanes` from the counts of a sample of them.
 
-    The largest count is left out of the average for the other lanes, because one tenant may dwarf the rest.
+    Each unsampled lane counts as the sample's average without its largest count, as one tenant may dwarf the rest.
     """
     usual = sorted(counts)[:-1] or counts
     return sum(counts) + (lanes - len(counts)) * sum(usual) // len(usual)
 
 
 def overview(queue: str, *, seen: QueueView | None = None, sample: int | None = None) -> Plan[QueueOverview]:
-    """Summarize a queue, including its lanes. Passing a view that was just read saves a call.
+    """Summarize a queue, including its lanes. Passing a fresh `QueueView` as `seen` saves a call.
 
     With `sample`, only that many lanes per hold reason are read if there are more than `MANY_LANES`.
     """

@@ -21,7 +21,7 @@ from echomq.protocol.keys import keys
 from echomq.protocol.views import job_view, job_walk, queue_view
 
 _SAMPLE: Final = 250
-"""The sample size for estimating the jobs in a queue with very many lanes, in lanes per `HoldReason`.
+"""How many lanes to sample per `HoldReason` when estimating the jobs in a queue with very many lanes.
 
 If several such queues are read at once, this number is divided among them.
 """
@@ -105,7 +105,7 @@ class QueueInfo:
     behind_retries: int = 0
     """The jobs in ordered lanes that wait for the retry of an earlier job."""
     blocked_schedules: tuple[str, ...] = ()
-    """For each schedule that keeps skipping runs behind one unfinished job, a sentence with the cause and remedy."""
+    """The cause and remedy, in words, for each schedule that keeps skipping runs because one job is unfinished."""
 
 
 def overviews(

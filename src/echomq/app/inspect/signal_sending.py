@@ -1,6 +1,6 @@
 """Send a signal whose value a person has typed as JSON, from the terminal or the dashboard.
 
-A job can't be given a second value, and a value of the wrong type fails all its attempts. So if a value can't be
+A signal's value can't be replaced, and one of the wrong type makes all the job's attempts fail. So if a value can't be
 checked, the user is warned first. In Python, signals are sent with `Job.signal`.
 """
 

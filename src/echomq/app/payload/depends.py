@@ -129,9 +129,9 @@ def Depends(factory: Callable[..., Any], *, scope: Scope = "job") -> Any:  # noq
         factory: A plain or async function that returns the value, or yields it once and then cleans up. Its own
             arguments may use `Depends(...)` too.
         scope: With `"job"`, the factory is called for each run and cleaned up afterwards, and an error in either fails
-            the job. With `"worker"`, it is called once in each process and cleaned up at shutdown. That call is at
-            startup, where an error stops the worker, if the worker serves the job's queue and the job has no
-            `process=True`. Otherwise it is before the job's first run.
+            the job. With `"worker"`, it is called once in each process and cleaned up at shutdown. If the worker serves
+            the job's queue and the job has no `process=True`, that call is made at startup, and an error stops the
+            worker. Otherwise it is made before the job's first run.
     """
     if not callable(factory):
         raise InvalidInputError(f"Depends takes a function, not {factory!r:.200}: write Depends(database)")

@@ -53,7 +53,7 @@ _RESULTS: Final = ResultPlaceholder(TakesFrom.ALL)
 
 
 def previous() -> Any:
-    """A placeholder in `.s(...)` for the result of a chain's previous job, or the only child: `parse.s(previous())`.
+    """A placeholder in `.s(...)` for the result of a chain's previous job or of an only child: `parse.s(previous())`.
 
     The result is converted to the parameter's annotated type. It is None if a `may_fail` child died. Type checkers see
     `Any`, because the other job is not known here.

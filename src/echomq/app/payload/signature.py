@@ -206,8 +206,8 @@ class Arguments:
     def _plan_call(self, count: int, *keywords: str) -> tuple[list[_Step], tuple[str, ...]]:
         """Work out how to convert a call that has `count` positional arguments and these keywords.
 
-        Return a conversion step for each argument, in the order of the function's parameters, and the names under which
-        the last arguments must be passed as keywords.
+        Return a conversion step for each argument, in the order of the function's parameters, and the names of the
+        trailing arguments, which must be passed by keyword.
         """
         bound = self.bind_received([*range(count)], {name: count + place for place, name in enumerate(keywords)})
         steps: list[_Step] = []

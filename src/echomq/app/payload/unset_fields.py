@@ -18,7 +18,7 @@ Path: TypeAlias = tuple[int | str, ...]
 """The location of a value in a call: the argument's position or keyword, then the indexes and keys within its JSON."""
 
 Unset: TypeAlias = list[tuple[Path, list[str]]]
-"""The path of each model that has unset fields, and their keys."""
+"""For each model that has unset fields, its path and the JSON keys of those fields."""
 
 _LEAVES: Final = frozenset({str, int, float, bool, type(None)})
 
@@ -35,7 +35,7 @@ def find_unset(args: Iterable[object], kwargs: Mapping[str, object]) -> Unset:
 def restore_unset(arguments: Iterable[tuple[int | str, object]], unset: Unset) -> None:
     """Mark the model fields listed in `unset` as not set again, after the arguments were decoded.
 
-    Each of `arguments` is a pair of the position or keyword by which it was sent, and its value.
+    `arguments` holds (position or keyword as sent, value) pairs.
     """
     by_path = dict(unset)
     for path, model in _models(arguments, ()):

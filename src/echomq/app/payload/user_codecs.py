@@ -27,7 +27,7 @@ class Codec(Protocol):
         ...
 
     def encode(self, data: bytes, /) -> bytes:
-        """Encode the JSON of arguments, a result or a step's value. If this raises at a send, the job is not sent."""
+        """Encode the JSON of arguments, a result or a step's value. If this raises on enqueue, the job is not sent."""
         ...
 
     def decode(self, data: bytes, /) -> bytes:

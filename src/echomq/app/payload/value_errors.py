@@ -40,7 +40,7 @@ class NotJsonError(TypeError):
 
 
 class ModelError(ValueError):
-    """The pydantic model `kind` rejected a value. Its error is the cause."""
+    """The pydantic model `kind` rejected a value by raising `error`."""
 
     def __init__(self, kind: type[object], error: ValueError) -> None:
         super().__init__(str(error))

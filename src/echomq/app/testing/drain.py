@@ -288,7 +288,7 @@ async def _stop_at_once(worker: Worker, serving: asyncio.Future[None]) -> None:
 
 
 async def _make_due(mq: App, places: set[tuple[str, str]]) -> int:
-    """Make these jobs due now, clear the set, and return how many were promoted."""
+    """Make these (queue, id) jobs due now, empty `places`, and return how many were promoted."""
     count = 0
     for queue, job_id in sorted(places):
         count += await mq.arun(promote(queue, job_id))

@@ -554,7 +554,7 @@ def _no_server(what: str) -> EagerError:
 async def _await_for_blocked_sender(work: Awaitable[object]) -> object:
     """Await an async job that was enqueued with a blocking call.
 
-    The job runs outside the sender's thread, so under Django it needs its own script prefix and database connections.
+    The job runs outside the sender's thread, so under Django it needs its own URL prefix and database connections.
     """
     if not django_connections.is_set_up():
         return await work

@@ -45,10 +45,10 @@ class MethodsForTests(App):
         The switch applies to every thread and event loop in the process. No job runs until you drain.
 
         Args:
-            url: The server. By default it is `$ECHOMQ_TEST_URL`, or else a real one is started in a temporary folder,
-                and removed afterwards. With a URL, the app's queues get the prefix `test-<random>:` and are deleted
-                afterwards; nothing else on that server is touched. A `Throwaway` is a server that tests share, and is
-                emptied after each.
+            url: The server. Default: `$ECHOMQ_TEST_URL`. If that is unset, a real server is started in a temporary
+                folder, and removed afterwards. With a URL, the app's queues get the prefix `test-<random>:` and are
+                deleted afterwards; nothing else on that server is touched. A `Throwaway` is a server that tests share,
+                and is emptied after each test.
             eager: Use no server, as `mq.eager()` does.
 
         Raises:
@@ -126,8 +126,8 @@ class MethodsForTests(App):
         scheduled for later stay, including retries and snoozed jobs. The blocking drains of one test share an event
         loop.
 
-        Under Django, jobs with `process=True` run in threads. With a `concurrency` of 1, and always inside a
-        transaction, jobs run one at a time on the caller's database connections.
+        Under Django, jobs with `process=True` run in threads. Inside a transaction, or with a `concurrency` of 1, jobs
+        run one at a time on the caller's database connections.
 
         Args:
             retries: Retry the jobs that fail in this drain at once, until they complete or are dead.
