@@ -21,14 +21,14 @@ def check_keywords(
 ) -> None:
     """Raise `TypeError` for an unknown keyword argument.
 
-    The message gives the keyword's hint, or else the closest known keyword, or else all known keywords.
+    The message gives the keyword's entry in `hints`, or else the closest known keyword, or else all known keywords.
     """
     for keyword in given:
         if keyword not in known:
             near = get_close_matches(keyword[:MAX_CHARS], known, n=1)
             hint = f"did you mean {near[0]}?" if near else f"it takes {', '.join(known)}"
             hint = (hints or {}).get(keyword, hint)
-            # `known` lists the options of a job or a send, for which some wrong keywords have special advice.
+            # If these are job or send options, the unknown keyword may come from another queue library.
             if "max_attempts" in known:
                 hint = keyword_advice(keyword) or hint
             raise TypeError(f"{what}() got an unexpected keyword argument {keyword!r:.200}; {hint}")

@@ -19,7 +19,7 @@ log: Final = logging.getLogger("echomq.worker")
 
 @dataclass(frozen=True, slots=True)
 class WorkerLog:
-    """The log handler that `echomq worker` installed, and whether its flags set the level and the format."""
+    """The log handler that `echomq worker` installed, and whether the command's flags set the level and the format."""
 
     handler: logging.Handler
     may_print: Callable[[logging.Handler], bool]
@@ -30,8 +30,8 @@ class WorkerLog:
 class _RootHandlers(list[logging.Handler]):
     """A handler list that looks empty to `basicConfig`, which does nothing if the root logger has handlers.
 
-    It looks empty to no other caller, because `logging.info` would call `basicConfig` itself if it found no handlers.
-    Patching `basicConfig` instead would miss the modules that have already imported it by name.
+    Other callers see the real length, because `logging.info` would call `basicConfig` if it found no handlers. Patching
+    `basicConfig` instead would miss the modules that have already imported it by name.
     """
 
     def __init__(self, own: WorkerLog) -> None:

@@ -219,8 +219,8 @@ class Inspect:
                 others, ask for `"completed"`, which needs `keep_info`, or for `"awaiting_children"`.
             name: A job, or its full name.
             error: A part of the type or message of the last error or its causes, but not of their source lines. Case is
-                ignored. The whole `error` of a `FailureInfo`, with its stars, finds the jobs of that group; elsewhere a
-                star is just a star.
+                ignored. Pass the whole `error` of a `FailureInfo` to find that group's jobs. Only then is `*` a
+                wildcard.
             text: A part of the id, own id, name, arguments, `meta`, result, wait or whole error, as the dashboard
                 displays them. Case is ignored. `"order_id=17"` matches that whole name and value, so not 170, and the
                 quotes around a string may be left out. A positional argument has a name only if the app has the job's
@@ -230,8 +230,8 @@ class Inspect:
             since: Jobs that ended at or after this time. For a job that has not ended, the time of sending counts. It
                 is an aware datetime, or seconds or a `timedelta` before now.
             until: The latest such time, given like `since`.
-            waits_for: Jobs that are in a wait of this kind: `"signal"`, `"sleep"` or `"gather"`. Add the whole name for
-                one wait, as in `"signal:paid"`, or give a `Signal`.
+            waits_for: Jobs that are in a wait of this kind: `"signal"`, `"sleep"` or `"gather"`. To select one wait,
+                add its whole name, as in `"signal:paid"`, or give a `Signal`.
 
         Example:
             ```python

@@ -193,5 +193,5 @@ def _args_and_meta(
 
 
 def _escaped(error: str) -> str:
-    """Escape an error message as it is in the job's row. It may contain invalid Unicode, such as from a file name."""
+    """Escape invalid Unicode in an error message (from a file name, for example), to match the job's row."""
     return error.encode("utf-8", "backslashreplace").decode()

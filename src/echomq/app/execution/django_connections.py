@@ -99,7 +99,7 @@ def on_loop() -> Generator[None]:
         with in_thread(for_good=True):
             yield
     finally:
-        # If the hook has changed the variable, keep the hook's value.
+        # If the hook has changed `DJANGO_ALLOW_ASYNC_UNSAFE`, keep the hook's value.
         if os.environ.get(_ALLOW_ON_LOOP) == _SET_BY_ECHOMQ:
             os.environ.pop(_ALLOW_ON_LOOP, None)
 

@@ -1,4 +1,4 @@
-"""Awaits the coroutine that a plain function returns, as an `async def` under an ordinary decorator does.
+"""Awaits a coroutine returned by a plain function, such as a decorator's plain wrapper around an `async def`.
 
 If the function's thread has entered middleware or dependencies, the thread must wait for the coroutine and then exit
 them itself. The coroutine is still cancelled like any other: at its timeout, by a cancel request, and when the grace

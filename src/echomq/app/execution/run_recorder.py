@@ -144,7 +144,7 @@ class RunRecorder:
             return
         if isinstance(run, Run):
             run.stop_timer()
-            self.completed([active])  # records the run's times; `totals` subtracts the failures
+            self.completed([active])  # record the run's times; `totals` won't count a failed run as completed
             tally = self._tallies[run.job.name]
         else:
             name = name_in(active.job.payload, len(active.job.payload))

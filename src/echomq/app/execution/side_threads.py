@@ -18,7 +18,7 @@ from echomq.runtime.thread_pool import ThreadPool
 T = TypeVar("T")
 
 MAX_THREADS: Final = 32
-"""Threads for the plain hooks and dependencies of coroutine jobs."""
+"""The most threads for the plain hooks and dependencies of coroutine jobs."""
 
 
 class SideThreads:

@@ -78,7 +78,7 @@ class StartRules:
         if isinstance(token, ActiveJob) and token.lease_ends <= monotonic():
             return not_begun(token)
         if self._host.is_job_process and token is not None and token.check():
-            return RELEASED  # the whole batch was cancelled, and the parent worker settles it
+            return RELEASED  # the whole batch was cancelled, and this process's worker settles its jobs
         if not was_called and (handed_back := self.check_lane(run, token)):
             return handed_back
         refusal = self._check_expiry(run.queue, run.envelope) or self._check_hours(run)
@@ -94,7 +94,7 @@ class StartRules:
         if not (hours := run.envelope.during or run.job.defaults.during) or self._host.hours_ms is None:
             return None
         if (ahead_ms := self._mq.ahead_ms()) is None:
-            return Later(0)  # a test is moving its clock
+            return Later(0)  # a test is advancing its clock, so check the job's hours again afterwards
         now_ms = self._host.hours_ms(run.queue) + ahead_ms
         try:
             opens_ms = opening_ms(hours, now_ms)

@@ -41,8 +41,8 @@ class UnknownJobs:
     def wait_ms(self, job_id: str, attempts: int, last_run: int = 0) -> int | None:
         """Return how long to postpone the job, or None if it has waited long enough.
 
-        A job that resumes may live for months, so only the time and claims since its last run count. `last_run` is that
-        run's token.
+        A job that resumes may live for months, so the limits on time and claims restart after each run. `last_run` is
+        the token of the job's last run.
         """
         if job_id in self._seen and last_run > self._seen[job_id][2]:
             del self._seen[job_id]

@@ -55,7 +55,7 @@ async def asend_all(mq: Client, bounds: Iterable[CallOrFlow[R]]) -> list[Job[R]]
 
 
 class BulkSend:
-    """Splits an iterable of calls into batches, and collects their handles and errors."""
+    """Splits an iterable of calls into chunks, and collects their handles and errors."""
 
     def __init__(self, mq: Client, bounds: Iterable[CallOrFlow[Any]]) -> None:
         if isinstance(bounds, Bound | Flow):
@@ -69,9 +69,9 @@ class BulkSend:
         self._iteration_error: Exception | None = None
 
     def chunks(self) -> Iterator[Chunk | None]:
-        """Yield the jobs and payloads of each batch, and None now and then to let other tasks run.
+        """Yield the jobs and payloads of each chunk, and None now and then to let other tasks run.
 
-        An exception from the iterable ends the batches and is reported by `result`.
+        An exception from the iterable stops the iteration and is reported by `result`.
         """
         sends: list[Send] = []
         payloads: list[bytes] = []
@@ -102,7 +102,7 @@ class BulkSend:
             yield sends, payloads
 
     def record(self, batch: Sent) -> None:
-        """Collect the handles and errors of a batch that the server has answered.
+        """Collect the handles and errors of a chunk that the server has answered.
 
         A job that was not accepted also gets a handle, with the id that it was sent with.
         """

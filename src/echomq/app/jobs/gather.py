@@ -53,7 +53,7 @@ _MAX_PART_BYTES: Final = 256 * 1024
 
 
 class Gather:
-    """One call of `gather`. If it is given an invalid call, the job is marked dead."""
+    """One invocation of `gather`. If anything in `calls` is invalid, the gathering job is marked dead."""
 
     def __init__(self, memo: Memo, entry: str, calls: Iterable[CallOrFlow[Any]]) -> None:
         self._memo, self._entry = memo, entry

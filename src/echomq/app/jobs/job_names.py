@@ -18,7 +18,7 @@ MODULE: Final = re.compile(r"\w[\w -]*(\.\w[\w -]*)*")
 
 
 def check_module(name: str) -> str:
-    """Return a module's name. Raises `InvalidInputError` for anything else."""
+    """Return `name` if it is a valid module name, or else raise `InvalidInputError`."""
     if not isinstance(name, str) or not MODULE.fullmatch(name) or name.endswith(".py"):
         raise InvalidInputError(f"{name!r:.200} is not the name of a module: write it with dots, as in 'shop.mail'")
     return name

@@ -174,7 +174,7 @@ class MemoState:
     # Methods for when the job's function has returned or raised
 
     def check_return(self) -> None:
-        """Raise if the run must not succeed although its function has returned, as after a forgotten `await`."""
+        """Raise if the run must not succeed although its function has returned, e.g. after a forgotten `await`."""
         for coroutine, subject in (*self._kept_calls, *self._new_calls):
             if self._is_unawaited(coroutine, subject):
                 self._report_missing_await(coroutine.__name__, subject, has_returned=True)
@@ -282,7 +282,7 @@ def _trace_keys(error: BaseException) -> list[_TraceKey]:
 
 
 def _with_causes(error: BaseException) -> list[BaseException]:
-    """Return the error, followed by its causes and the members of its groups."""
+    """Return the error, followed by its causes and the members of any exception groups."""
     errors = [error]
     with suppress(BaseException):  # inspecting a user's exception may raise anything
         for found in islice(errors, _MAX_ERRORS):

@@ -39,8 +39,8 @@ class Resumable:
     def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Call `function` and record what it returns. A later run of the job gets that value without the call.
 
-        The value is stored like a result, by the return annotation. An interrupted step runs again, so it must be safe
-        to repeat. If the function raises, nothing is recorded.
+        The value is stored like a result, according to the function's return annotation. An interrupted step runs
+        again, so it must be safe to repeat. If the function raises, nothing is recorded.
 
         Example:
             ```python
@@ -90,7 +90,7 @@ class Resumable:
     def cursor(self, name: str, start: T) -> Cursor[T]:
         """Return a `Cursor` that holds a loop's saved position, or `start` if none was saved.
 
-        The position has the type of `start`. If that is None, it is plain JSON.
+        The position has the type of `start`. If `start` is None, the position is plain JSON.
         """
         memo = self._memo()
         entry = memo.take("cursor", name)

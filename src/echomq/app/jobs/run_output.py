@@ -59,7 +59,7 @@ class Output:
 
 
 class _RunOutput(Output):
-    """Collects and streams a run's items. For a plain function, the writer runs on the app's background loop."""
+    """Collects and streams a run's items. A plain function's items are written from the app's background loop."""
 
     def __init__(self, job: JobContext, function: Callable[..., object]) -> None:
         super().__init__()

@@ -46,7 +46,7 @@ class Address:
         imports: Modules to import besides the app's own `imports`.
         modules: More modules that define the app's jobs. One that cannot be imported is skipped.
         server: A URL and a wire version that override the app's own.
-        prepare: A module-level function, or a `partial` of one, to call after the import, as to set up logging.
+        prepare: A module-level function, or a `partial` of one, to call after the import, e.g. to set up logging.
     """
 
     target: str

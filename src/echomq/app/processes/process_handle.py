@@ -30,7 +30,7 @@ from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Mismatched, Outco
 log: Final = logging.getLogger("echomq.worker")
 
 CANCEL_S: Final = 0.5
-"""How long a cancelled job has to end before its process is killed.
+"""How long to wait for a cancelled job to end before killing its process.
 
 This is shorter than the time that a stopping worker waits for a cancelled job.
 """

@@ -201,7 +201,8 @@ def main() -> None:
         sys.exit(1)
     sys.argv[1:] = []
     pause_collector()
-    import_module("echomq.app.execution.dispatcher")  # preload now, as unpickling may import user code
+    # Preload with the garbage collector paused. The pause must end before unpickling, which may import user code.
+    import_module("echomq.app.execution.dispatcher")
     resume_collector()
     child_main: ChildMain = pickle.loads(pickled)  # noqa: S301  (from the process that has started this one)
     sys.exit(child_main(link))

@@ -118,7 +118,7 @@ def _planned(store: ScheduleStore, name: str, start_ms: int, end_ms: int, at_onc
 
 
 def typed_ms(what: str, text: str, now: datetime) -> int:
-    """Parse a time that a user typed into Unix ms.
+    """Convert a time entered by a user to Unix ms.
 
     The text is a duration before `now` (`7d`), or a past time in the zone of `now`. A bare date means midnight.
     """

@@ -48,7 +48,7 @@ class Registered:
 
 @dataclass(frozen=True, slots=True)
 class NextRun:
-    """A schedule's next slot, when that is due, and whether the schedule is paused."""
+    """The scheduled time and due time of a schedule's next run, and whether the schedule is paused."""
 
     slot_ms: int | None
     due_ms: int | None

@@ -223,9 +223,9 @@ class Schedule:
     def run_now(self) -> Job[object]:
         """Send one extra job now, even while the schedule is paused. The next run and the run count do not change.
 
-        The job has the schedule's arguments and options, and its scheduled time is now. `overlap` does not apply, so
-        three calls give three jobs, but a deduplication key does. Raises `InvalidInputError` if the schedule does not
-        exist.
+        The job has the schedule's arguments and options, and its scheduled time is now. A deduplication key applies,
+        but `overlap` does not: without a key, three calls give three jobs. Raises `InvalidInputError` if the schedule
+        does not exist.
         """
         self.mq.warn_on_a_loop("run_now")
         job_id, job, duplicate = self.mq.run(run_now(self._store(), self.name))
