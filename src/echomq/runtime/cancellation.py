@@ -1,7 +1,7 @@
-"""Cancelling an active job: its `CancelToken`.
+"""`CancelToken`, which tells an active job to stop.
 
-The cancel token is set when the lease is lost, or by a cancel request (`admin.cancel_job`) that arrives as an event or
-through the lease keeper. Once set, it stays set. A coroutine can also be interrupted; a plain function must check it.
+The token is set when the lease is lost, or by a cancel request (`admin.cancel_job`) that arrives as an event or through
+the lease keeper. It then stays set. A coroutine can also be interrupted; a plain function must poll the token.
 """
 
 from __future__ import annotations

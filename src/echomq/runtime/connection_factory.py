@@ -16,7 +16,7 @@ class ConnectionFactory:
     """A server's address and connection options.
 
     `where` is a URL, a function that returns a fresh `Source` per connector, or None for the embedded server. `wire`
-    selects scripts, native commands or detection (protocol §5); None uses the URL's wire version, or else 4.
+    selects scripts, native commands or detection (protocol §5); None uses the URL's choice, which defaults to scripts.
     """
 
     where: str | Callable[[], Source] | None = None

@@ -21,7 +21,7 @@ LINE: Final = 200
 _MAX_MESSAGE: Final = 2 * 1024
 
 _DETAIL_LEVELS: Final = ((30, _MAX_MESSAGE), (10, 1_024), (3, 512), (1, 256))
-"""Limits for shortening a traceback, as (frames per exception, bytes per message). They are tried until it fits."""
+"""Ever tighter limits to try until a traceback fits, as (frames per exception, bytes per message)."""
 _FRAME_LINE: Final = re.compile(r'([ |]+)File ".*", line ')
 _HEADING: Final = "(most recent call last):\n"
 _CUT: Final = "\n... the middle is left out ...\n"

@@ -1,4 +1,4 @@
-"""Ends a process that a job has forked if it returns into the worker's code.
+"""Ends a job's forked child if the child returns into the worker's code.
 
 A forked child normally does its work and exits, as with `multiprocessing` and `subprocess`. If it returns or raises
 from the job's function, or continues the event loop, it would be a second worker on the same sockets, signals and

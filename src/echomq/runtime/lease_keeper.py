@@ -1,10 +1,10 @@
 """Extends the leases of active jobs every half lease, from a separate thread.
 
-The same call picks up cancel requests and renews each job's *marker*: its `:lock` key, which marks the job as running.
-Jobs that are still active shortly after their claim get their first marker at that point, in one batch.
+A handler that blocks the event loop therefore doesn't make any job lose its lease. Renewals stop only if the loop is
+blocked for longer than `stuck_ms`, so that a hung worker does not keep its jobs forever.
 
-So a handler that blocks the event loop doesn't make any job lose its lease. Renewals stop only if the loop is blocked
-for longer than `stuck_ms`, so that a hung worker does not keep its jobs forever.
+A renewal also picks up cancel requests and renews each job's *marker*: its `:lock` key, which marks the job as running.
+Markers are first set shortly after a claim, in one batch, for the jobs that are still active.
 """
 
 from __future__ import annotations
@@ -110,8 +110,8 @@ class LeaseKeeper:
         Also set the `:lock` key, which marks a job as running, for recently claimed jobs that are still active.
         """
         with self._changed:
-            # Which jobs to renew for each consumer: all of them if the value is None, or else only those that were
-            # claimed by that time and have no `:lock` key yet.
+            # Maps each consumer's jobs to None (renew them all) or to a time (renew only the jobs that were claimed by
+            # then and have no `:lock` key yet).
             wanted: dict[ActiveJobs, float | None] = {}
             if now is not None:
                 wanted = {active_jobs: now - YOUNG_S for active_jobs, due in self._markers_due.items() if due <= now}

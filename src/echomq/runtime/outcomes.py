@@ -132,7 +132,7 @@ class Bury(Outcome):
 
 @dataclass(frozen=True, slots=True)
 class Mismatched(Bury):
-    """The job's arguments don't fit its function, as found in a job process.
+    """A job process has found that the job's arguments don't fit its function.
 
     The worker may then postpone the job instead of letting it die, in case a worker with other code can run it.
     """

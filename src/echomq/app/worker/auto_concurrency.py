@@ -197,7 +197,7 @@ class AutoConcurrency:
     def _must_measure_again(self, reading: Reading) -> bool:
         """Whether to return to the minimum number of slots and measure the usual run times again.
 
-        A worker that keeps up with its jobs doesn't, since fewer slots would make them late.
+        The answer is no while the worker keeps up with its jobs, since fewer slots would make them late.
         """
         if self._usual_until is None:
             return False

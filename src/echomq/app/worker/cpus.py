@@ -16,7 +16,7 @@ _QUOTA_FILES: Final = {"cgroup2": ("cpu.max",), "cgroup": ("cpu.cfs_quota_us", "
 
 
 def usable_cpus() -> int:
-    """Return how many CPUs this process may run on, or its smallest cgroup quota, rounded up, if that is less."""
+    """Return how many CPUs this process may use, given its CPU affinity and its cgroups' quotas (rounded up)."""
     count: int = os.cpu_count() or 1
     if hasattr(os, "sched_getaffinity"):
         count = min(count, len(os.sched_getaffinity(0)))

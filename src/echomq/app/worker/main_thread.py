@@ -67,7 +67,7 @@ class CallsInMainThread(SideThreads):
         self._calls = SimpleQueue[tuple[Future[Any], Callable[[], object]] | None]()
 
     def serve(self, work: Coroutine[Any, Any, T], around: Callable[[Callable[[], object]], object]) -> T:
-        """Submit `work` to the loop. Until it is done, run its calls in the main thread, wrapped in `around`."""
+        """Run `work` on the loop. Run each function that `work` submits in this thread, as `around(function)`."""
         running = asyncio.run_coroutine_threadsafe(work, self.loop)
         running.add_done_callback(lambda _: self._calls.put(None))
         while (call := self._calls.get()) is not None:

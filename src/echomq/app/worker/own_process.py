@@ -223,7 +223,7 @@ def limit_wait_for_threads() -> None:
     @atexit.register  # `atexit` runs the last registered function first
     def stop_timer() -> None:  # pyright: ignore[reportUnusedFunction]
         timer.cancel()
-        with suppress(RuntimeError):  # raised if the timer's own thread runs this
+        with suppress(RuntimeError):  # raised if a thread tries to join itself
             timer.join()
 
     _do_not_wait_for_children()

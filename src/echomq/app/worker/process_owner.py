@@ -149,10 +149,9 @@ class ProcessOwner:
             call_after(max(self._stopping.grace_ms / 1_000, CLEANUP_TIMEOUT_S), self._end.restart_despite_hooks)
 
     def on_tasks_cancelled(self) -> None:
-        """Handle the cancellation of the worker's own tasks, by exiting the process without handing jobs back.
+        """Exit without handing jobs back, because a job has cancelled the worker's own tasks.
 
-        This does nothing if the worker is stopping or doesn't own the process. In all other cases, only a job can have
-        cancelled the tasks.
+        This does nothing if the worker is stopping or doesn't own the process, since the cause may then not be a job.
         """
         if self.owns_process and not self._is_stopping():
             log.error("a job has cancelled the worker's own tasks, or stopped its loop: it ends, and its leases lapse")

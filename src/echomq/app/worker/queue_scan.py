@@ -15,7 +15,7 @@ from echomq.runtime.connection_factory import ConnectionFactory
 log: Final = logging.getLogger("echomq.worker")
 
 INTERVAL_MS = 10_000
-"""The interval between steps of the scan, regardless of the number of workers."""
+"""The interval between steps of the scan for unindexed queues. All workers advance one shared scan."""
 
 
 @asynccontextmanager

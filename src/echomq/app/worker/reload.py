@@ -10,7 +10,7 @@ from echomq.identity.errors import InvalidInputError
 
 
 def watch(folder: Path, changed: Callable[[list[str]], None]) -> Callable[[], None]:
-    """Call `changed` from a thread with the Python files that change under `folder`. Return a function to stop."""
+    """Watch `folder`, and call `changed(paths)` in a thread when Python files change. Return a stop function."""
     try:
         from watchfiles import PythonFilter
         from watchfiles import watch as changes

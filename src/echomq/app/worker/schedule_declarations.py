@@ -86,7 +86,7 @@ class Declaration:
         return is_renamed or stored.place == self.formerly
 
     def precedes(self, stored: StoredSchedule) -> bool:
-        """Whether `stored` is the successor of this declaration, as stated by its own `formerly` or `aliases`."""
+        """Whether `stored` names this declaration as its predecessor, in `formerly` or `aliases`."""
         is_renamed = job_in(stored) != self.job.name and self.job.name in stored.text("aliases").split("\n")
         return stored.json("formerly", SchedulePlace) == self.place or (is_renamed and self.has_job_of(stored))
 
@@ -98,7 +98,7 @@ class Declaration:
         return name in (job.name, *self._aliases) and stored.owner in (self.owner, name.partition(".")[0])
 
     def has_call_of(self, stored: StoredSchedule) -> bool:
-        """Whether `stored` has the same arguments and lane."""
+        """Whether `stored` has the same arguments and lane as this declaration."""
         theirs = self._arguments_in(stored.fields[b"template"])
         return (theirs, stored.text("lane")) == (self._arguments_in(self.definition.template), self.definition.lane)
 

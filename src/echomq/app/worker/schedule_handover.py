@@ -162,7 +162,7 @@ class Handover:
     def _reconcile(self, other: StoredSchedule) -> Plan[bool]:
         """Decide whether the linked schedule `other` is another version of this schedule or a separate schedule.
 
-        Also deactivate `other` if no live worker declares it. Return True if either step needed a write.
+        Also deactivate `other` if no live worker declares it. Return True if a write to the server was attempted.
         """
         decl, own, we_declare = self._decl, self._own, other.place in self._declared
         declarers = yield from declarers_of(other.place, starting=self._starting)

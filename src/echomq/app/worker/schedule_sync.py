@@ -233,8 +233,8 @@ class ScheduleSync:
         try:
             while True:
                 answer = yield plan.send(answer)
-                # Detect a concurrent change by comparing each of the plan's reads with `seen`. That is enough, because
-                # `register` writes only if the stored schedule is unchanged since its read.
+                # Detect a concurrent change by comparing each record that `register` reads with `seen`. That is enough,
+                # because `register` writes only if the stored schedule is unchanged since its read.
                 if isinstance(answer, ScheduleRecords) and _compared_fields(answer.entry) != _compared_fields(seen):
                     return False
         except StopIteration as stop:

@@ -49,8 +49,8 @@ async def syncing(sync: ScheduleSync, beats: Sequence[Call[int]] = ()) -> AsyncG
 
     Only a failure to connect is raised. Other failures are retried.
 
-    `beats` are the worker's heartbeats. They are sent first, or a worker that starts at the same time could conclude
-    that nobody declares these schedules.
+    `beats` are the worker's heartbeats. They are sent first, so that a worker that starts at the same time doesn't
+    conclude that nobody declares these schedules.
     """
     watch = ScheduleWatch(sync)
     try:

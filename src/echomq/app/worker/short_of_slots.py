@@ -96,7 +96,7 @@ async def _queue_with_backlog(consumers: Consumers) -> str | None:
 
 
 def _processor_s() -> float:
-    """Return the CPU time of this process and its finished children, plus on Linux its time waiting for a CPU."""
+    """Return the CPU time of this process and its finished children. On Linux, add this process's waits for a CPU."""
     waited_ns = 0
     for path in Path("/proc/self/task").glob("*/schedstat"):
         with suppress(OSError):  # the thread has ended

@@ -128,7 +128,7 @@ class StopSignals:
     def _mark(self, number: signal.Signals) -> None:
         """Wrap the event loop's signal handler in a marker object, to detect when a job or hook replaces the handler.
 
-        Their call to `loop.add_signal_handler` installs the plain handler again, so the marker disappears.
+        Any later call of `loop.add_signal_handler` installs the unwrapped handler again, so the marker disappears.
         """
         loop_handler: Any = signal.getsignal(number)
         self._marked = self._marked or partial(loop_handler)
@@ -280,7 +280,7 @@ class SecondSignal:
     def close(self) -> None:
         current_fd = signal.set_wakeup_fd(self._loop_fd)
         if current_fd != self._writer.fileno():
-            signal.set_wakeup_fd(current_fd)  # other code has replaced our wakeup fd, so put its fd back
+            signal.set_wakeup_fd(current_fd)  # other code has set a different wakeup fd, so keep that one
         self._send(_CLOSED)
 
     def _send(self, byte: int) -> None:

@@ -52,7 +52,7 @@ _OVERDUE_S: Final = 5.0
 A worker is overdue when it has outlasted its grace period plus `MARGIN_S`.
 """
 _SLOW_START_S: Final = 20.0
-"""A worker that is not serving after this long is reported, and again whenever the time has doubled."""
+"""How long a worker may take to start before a warning is logged. The warning repeats each time the wait doubles."""
 _LAST_MESSAGE_S: Final = 1.0
 _RELOAD_S: Final = 2.0
 """The grace period for running jobs when the code has changed."""

@@ -1,6 +1,6 @@
 """The concurrency limit of a queue with batch functions, which is separate from the worker's slots.
 
-Such a queue uses none of the worker's slots, but obeys its `max_jobs` and its strict queue order. For the slots of one
+Such a queue uses none of those slots, but obeys the worker's `max_jobs` and strict queue order. For the slots of one
 queue, see `slots.py`.
 """
 
@@ -40,7 +40,7 @@ class _StrictOrderProxy:
 class BatchSlots(SharedConcurrency):
     """The concurrency limit of a queue with batch functions: its consumer may hold up to `room` jobs.
 
-    It may claim no jobs while timed-out calls that are still running (`timed_out`) occupy every slot.
+    The consumer claims nothing while too many timed-out calls (`timed_out`) are still running.
     """
 
     def __init__(

@@ -41,9 +41,9 @@ current_runner: Final[ContextVar[Runner]] = ContextVar("echomq_runner")
 class InThread:
     """Returned by a router to run a blocking function in a thread. The function's return value is the outcome.
 
-    `timeout_ms` counts from the function's start, and grants on the cancel token extend it. A thread cannot be stopped,
-    so on timeout `late()` supplies the outcome, the cancel token is set, and the function counts towards the
-    concurrency until it returns.
+    `timeout_ms` counts from the function's start, and `CancelToken.grant` extends it. A thread cannot be stopped, so on
+    timeout `late()` supplies the outcome, the cancel token is set, and the function counts towards the concurrency
+    until it returns.
     """
 
     run: Callable[[], object]
@@ -138,7 +138,7 @@ class Runner:
             self._cancel(active, active.task)
 
     def abandon(self, active: ActiveJob, outcome: Outcome, after: str) -> None:
-        """End a job whose coroutine is still running `after` its timeout or cancellation, and free its slot."""
+        """End a job whose coroutine won't stop, and free its slot. `after` is "timeout" or "cancellation"."""
         if not self._abandons or active.task is None or active.outcome is not None:
             return
         log.error(

@@ -38,7 +38,7 @@ class _Candidate:
 
 
 class PoolSlots(SharedConcurrency):
-    """Limits its member queues to `processes` of the slots of `worker`, shared by weight or in strict order."""
+    """Limits its member queues to one worker slot per job process. They share these by weight or in strict order."""
 
     def __init__(self, worker: SharedConcurrency, processes: int, *, strict: bool) -> None:
         super().__init__(processes, strict=strict)

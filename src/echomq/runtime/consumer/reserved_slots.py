@@ -52,7 +52,7 @@ class ReservedSlots:
         """Set when the limit on long jobs is reached or is no longer reached, so that waiting queues are rechecked."""
 
     def room(self, queue: LongJobs, promised: int = 0) -> int:
-        """Return how many more long jobs `queue` may start, given that other queues are about to start `promised`."""
+        """Return how many more long jobs `queue` may start. `promised` counts those that other queues will start."""
         has_none = queue not in self.held
         kept_free = min(self._queues - len(self.held) - has_none, self._slots // 2)
         return max(self._slots - kept_free - self._total - promised, int(has_none))
@@ -143,7 +143,7 @@ class LongJobs:
         return surplus
 
     def review(self, finished: Collection[ActiveJob]) -> None:
-        """Classify the jobs that have just finished as long or quick, and a few times a second the running jobs too."""
+        """Classify the `finished` jobs as long or quick. A few times a second, also check the running jobs."""
         now = monotonic()
         if now >= self._review_at:
             self._review_at = now + LONG_S / 4

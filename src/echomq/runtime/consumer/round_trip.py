@@ -58,7 +58,7 @@ class RoundTrip:
         self.joined = False
         """Whether the first call both completes finished jobs and claims new jobs.
 
-        If so, `answers` splits that call's reply: the completions come first in its list, and the claim last.
+        If so, `answers` splits that call's reply, and returns the completions first and the claim last.
         """
         self.reads_due_time = False
         """Whether the round trip reads the next due time instead of claiming."""

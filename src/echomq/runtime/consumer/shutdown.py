@@ -1,7 +1,8 @@
 """Graceful shutdown: running jobs get a grace period, then are cancelled and released. Jobs in threads go last.
 
-The final settlements are tried for `SIGN_OFF_S` (for jobs in threads, during its second half), and then the leases are
-left to expire. So even without a server, a shutdown ends at most `CANCEL_S + SIGN_OFF_S` after its grace period.
+The final settlements are tried for `SIGN_OFF_S`, and then the leases are left to expire. Jobs in threads are released
+at most halfway through that time. So even without a server, a shutdown ends at most `CANCEL_S + SIGN_OFF_S` after its
+grace period.
 """
 
 from __future__ import annotations

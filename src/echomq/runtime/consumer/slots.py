@@ -23,7 +23,7 @@ from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 
 
 class Slots:
-    """A queue's slots: up to `concurrency`, and no more than the limit `shared` with other queues allows."""
+    """A queue's slots, limited by `concurrency` and by `shared`, a limit across several queues."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class Slots:
         self.unstarted: list[ActiveJob] = []
         """Claimed jobs that have yet to start, in the order of their claims."""
         self.asked = 0
-        """How many jobs the claims in flight request. `Fetcher` subtracts a claim's number when the claim returns."""
+        """The number of jobs requested by claims in flight. `Fetcher` lowers it when a claim returns."""
         self._reserved = 0
         self.allowance = 0
         """How many jobs may be claimed without a slot."""

@@ -73,7 +73,7 @@ class _ChoreSpec:
 
 
 class Chores:
-    """Runs the chores of the queue `parent_deaths.queue`. A chore is skipped if the argument that it needs is None.
+    """Plans and runs one queue's maintenance tasks. A chore is skipped if the argument that it needs is None.
 
     `timer` knows when `schedules` are next due, and `on_moved` is called if a schedule review changes that time.
     `on_done` is called when `is_busy` may have become false. Times are seconds on the event loop's clock.

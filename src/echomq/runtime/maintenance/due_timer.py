@@ -173,7 +173,7 @@ class DueTimer:
 
 
 def next_due_calls(queue: str) -> list[Call[int | None]]:
-    """Return calls that read the earliest due times without claiming: of jobs, then resting lanes, then schedules."""
+    """Return calls that read the earliest due time of jobs, of resting lanes and of schedules, in that order."""
     k = keys(queue)
     return [
         Call("head", (key,), (0, 0, "WITHSCORES"), _head, command="ZRANGE", subject=queue)

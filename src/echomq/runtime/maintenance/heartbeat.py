@@ -29,10 +29,10 @@ _MAX_IDS: Final = 20
 """The most active job ids that a heartbeat lists."""
 
 _MAX_QUEUES: Final = 20
-"""The maximum number of queues that a heartbeat lists. If the worker has more, a heartbeat lists only its own queue."""
+"""The most queues that a heartbeat lists. With more, each queue's heartbeat lists only that queue."""
 
 _WRONG_CLOCK_MS: Final = 10_000
-"""The clock difference from which the local clock counts as wrong. A smaller difference may be just a slow reply."""
+"""The local clock counts as wrong if it is off by more than this. A smaller difference may be just a slow reply."""
 _MAX_NAMES: Final = 5_000
 """The maximum number of job names that a worker lists, summed over the heartbeats of all its queues."""
 

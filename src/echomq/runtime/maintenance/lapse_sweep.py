@@ -27,7 +27,7 @@ LIMIT: Final = 50
 
 
 class LapseSweep:
-    """Sweeps the queue `parent_deaths.queue` for expired leases, except those of the `active` jobs, and reports them.
+    """Recovers and reports one queue's jobs whose leases have expired, except for the `active` jobs.
 
     Use `run`, or send `call()` with other calls and pass its reply to `answered`. `then` gets each result.
     """
@@ -80,7 +80,7 @@ class LapseSweep:
         return self._build(held=held) if held else self._default_call
 
     def answered(self, swept: Recovery, sent_at: float, now: float) -> float:
-        """Report a sweep's result, and return the latest time for the next sweep."""
+        """Report a sweep's result, and return the deadline for the next sweep."""
         if swept.reprieved:
             self.reprieve_ends = now + self._reprieve_s
         elif self.reprieve_ends is not None and sent_at >= self.reprieve_ends:

@@ -1,7 +1,7 @@
 """Enqueues the callbacks of jobs that died while no worker was running them (docs/protocol.md).
 
-Such a job leaves an entry in the queue's `owed` key. The entry is removed atomically with enqueuing the callback, so
-workers can do this concurrently and crash at any point.
+Such a job leaves an entry in the queue's `owed` key. One atomic step removes the entry and enqueues the callback, so
+workers can process entries concurrently and crash at any point.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ _Row: TypeAlias = tuple[bytes | None, ...]
 
 @dataclass(frozen=True, slots=True)
 class _Cause:
-    """A child's death. `died_ms` is on its server's clock, or None if the row no longer has it."""
+    """A child's death. `died_ms` is when it died, in server time, or None if the child's row no longer records that."""
 
     child: str
     died_ms: bytes | None

@@ -178,7 +178,7 @@ def _name(due: Due | CronDue) -> str:
 
 
 def _latest_interval(due: Due, now_ms: int) -> tuple[int, int] | None:
-    """Return the interval of a fixed-period schedule's latest due run: the scheduled time before it, and its own.
+    """Return the previous and the current scheduled time for a fixed-period schedule's latest due run.
 
     Return None if the schedule's stored due time is not a timestamp.
     """

@@ -14,7 +14,7 @@ INTERVAL_MS: Final = 30_000
 
 
 class StalledSweep(Loop):
-    """A standalone sweep for expired leases, as consumers also do at every beat. `watch` receives the stalled jobs."""
+    """Sweeps for expired leases at every beat, as a consumer does. `watch` receives the events for stalled jobs."""
 
     def __init__(
         self,

@@ -258,8 +258,8 @@ class QueueBundle:
         if self._upkeep.is_done(now):
             await asyncio.sleep(self._upkeep.until - now)
         else:
-            # Pass a small `least`, so that the wait lasts at most about one beat, even if this worker has taken over
-            # the upkeep between two ticks.
+            # Accept even a tick that is very near, so that the wait lasts at most about one beat if this worker has
+            # taken over the upkeep between two ticks.
             await next_tick(BEAT_MS / 1_000, least=0.05)
             if self._is_contended():
                 await asyncio.sleep(BEAT_MS / 4_000)  # let jobs that are due at the same time start first
