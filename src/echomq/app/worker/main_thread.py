@@ -67,7 +67,7 @@ class CallsInMainThread(SideThreads):
         self._calls = SimpleQueue[tuple[Future[Any], Callable[[], object]] | None]()
 
     def serve(self, work: Coroutine[Any, Any, T], around: Callable[[Callable[[], object]], object]) -> T:
-        """Run `work` on the loop. Run each function that `work` submits in this thread, as `around(function)`."""
+        """Run `work` on the loop. Meanwhile, this thread calls `around(function)` for each function `work` submits."""
         running = asyncio.run_coroutine_threadsafe(work, self.loop)
         running.add_done_callback(lambda _: self._calls.put(None))
         while (call := self._calls.get()) is not None:
