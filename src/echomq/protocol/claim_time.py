@@ -23,7 +23,7 @@ def for_retry_in_order(call: Call[RetryReply], claimed_ms: int) -> Call[RetryRep
 
 
 def for_forwarded(call: Call[Completion], claimed_ms: int) -> Call[Completion]:
-    """Add the claim time to the `jobs.complete` call of a callback job that was only forwarded to its own queue.
+    """Add the claim time to the `jobs.complete` call of a callback that was forwarded to another queue, not run.
 
     The server then refunds the claim to the rate limit. The call must not enqueue a callback itself.
     """

@@ -146,7 +146,7 @@ class ServerError(EchoMQError):
 
     @property
     def passes(self) -> bool:
-        """Whether the error is temporary: the server is loading or busy, or lacks disk, replicas or a hash slot."""
+        """Whether the error is temporary: the server is loading or busy, can't write, or can't serve the hash slot."""
         return refusal_of(self) in _TEMPORARY
 
 

@@ -1,6 +1,6 @@
 """Makes the server refuse a script before it starts if the queue's hash slot is migrating (protocol §11).
 
-Scripts use keys that they do not declare, so a script could find a key already migrated after its first write. But
+Scripts use keys that they do not declare, so a script that has begun to write could find that a key has migrated. But
 during a migration, the server refuses any call with a declared key that is missing. So on a cluster, every script call
 declares a guard key that never exists.
 """

@@ -2,7 +2,7 @@
 
 An identifier that is too long is refused. Text that only people read is truncated instead, so that no job fails because
 of a long report. Limits apply only to new writes: data that earlier versions stored can still be read, run and removed.
-Arguments, meta and results are limited by the app's `max_payload`, and by `validation.MAX_PAYLOAD` below the app.
+Arguments, meta and results are limited by the app's `max_payload`, and in the verbs by `validation.MAX_PAYLOAD`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ MAX_ONCE_KEY: Final = 200
 MAX_KEY: Final = 16_384
 """The maximum length of a deduplication, debounce or throttle key. A longer key is refused."""
 MAX_CALENDAR: Final = 262_144
-"""The maximum total length of a schedule's lines, and of its `exclude` as stored. Longer values are refused."""
+"""The maximum length of a schedule's cron lines together, and separately of its stored `exclude`. More is refused."""
 MAX_HOURS: Final = 1_000
 """The maximum length of the hours, and of the days, of an `Hours`. Longer values are refused."""
 MAX_TEXT: Final = 65_536

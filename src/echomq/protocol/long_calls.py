@@ -14,7 +14,7 @@ from echomq.protocol.call import Arg, Call
 T = TypeVar("T")
 
 MAX_ITEMS: Final = 3_980
-"""The most keys or arguments that one call lists. The margin below 3,999 is for the rest of the command."""
+"""The most keys or arguments in one call, so that the whole command fits some managed services' limit of 3,999."""
 
 _UNPACK: Final = """
 local packs, ARGV = ARGV, {}

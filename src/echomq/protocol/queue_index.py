@@ -1,8 +1,7 @@
 """The index of a server's queues (protocol §2).
 
-A client adds each queue that it writes to. The queues of clients that don't are found by an incremental scan of the
-keyspace, which CLI commands and workers advance a few pages at a time. On a cluster the scan visits one primary after
-another.
+A client adds each queue that it writes to. Some clients don't, so CLI commands and workers also scan the keyspace
+incrementally, a few pages at a time. On a cluster the scan visits one primary after another.
 
 An entry is only a hint: readers check that its queue exists. Each entry names one key of its queue, because a queue
 that has only waiting flow parents has no key with a fixed name.

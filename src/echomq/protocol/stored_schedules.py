@@ -1,7 +1,8 @@
 """Reads and writes the records of declared schedules, field by field (protocol §9).
 
 Every write is conditional on the record's stamp, and returns False if the record has changed since it was read. A
-resting (inactive) record has no `owner`, so that older workers ignore it and move the running record instead.
+resting (inactive) record has no `owner`, so older workers ignore it. If they move the schedule to another queue or
+name, they move its running record.
 """
 
 from __future__ import annotations

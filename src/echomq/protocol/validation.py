@@ -73,7 +73,7 @@ def error_of(value: str) -> bytes:
 
 
 def group_of(value: str) -> str:
-    """Check a lane id, which is a branded id of any namespace (protocol §6)."""
+    """Check that a lane id has the format of an EchoMQ id, with any three-letter prefix (protocol §6)."""
     try:
         return check(value)
     except IdError as error:

@@ -256,7 +256,7 @@ def _text(what: str, value: str, limit: int) -> bytes:
 def update_progress(queue: str, job_id: str, value: str, *, number: bool = False) -> Call[bool]:
     """Store and publish a job's progress. Return False if the job has no row.
 
-    `number` marks the value as numeric. It is truncated at 65,536 characters.
+    `value` is truncated at 65,536 characters, and `number` marks it as numeric.
     """
     k = keys(queue)
     args: tuple[Arg, ...] = (_text("progress", value, MAX_TEXT), job_id, k.base, *(("1",) if number else ()))

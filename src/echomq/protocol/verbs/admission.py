@@ -27,7 +27,7 @@ _FIND = script("find_own_id")
 _ADMIT_MANY = script("admit_many")
 
 _PUT_OFF: Final = 2
-"""The reply of the admit script for a job that was sent to run now, but that its deduplication key has delayed."""
+"""The admit script's reply when a job was sent to run now, but is delayed by its deduplication key."""
 _VERDICTS: Final = (Admission.DUPLICATE, Admission.ADMITTED, Admission.SCHEDULED)
 """The outcome for each integer that `admit_many` returns for a job."""
 _MAX_MINTS: Final = 100
@@ -197,7 +197,7 @@ def admit_many(
 ) -> Call[tuple[Admission | Admitted | ServerError, ...]]:
     """Enqueue up to 1,000 jobs, each with its `packed_options`. A job's refusal is returned, not raised.
 
-    If another job holds a job's key, its answer is an `Admitted` with the holder's id.
+    A job whose deduplication key is in use gets an `Admitted` with the id of the key's holder.
 
     Nothing is validated: it is for ids and payloads that the caller has just built.
     """

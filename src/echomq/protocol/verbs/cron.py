@@ -296,9 +296,9 @@ def fire(
 ) -> Call[CronFired]:
     """Enqueue the occurrences in order and advance the schedule, or do nothing (protocol §9).
 
-    FIRED: done, even if there were no occurrences or overlap or a deduplication key prevented them. LOST: the record is
-    unreadable, or it or its score has changed. EARLY: an occurrence is not due on the server's clock. DUPLICATE: an id
-    was taken. A schedule that must wait for its last occurrence is FIRED, with no next run.
+    FIRED: done, even if nothing was enqueued, for example because of overlap or a deduplication key. LOST: the record
+    is unreadable, or the record or its score has changed. EARLY: an occurrence is not due on the server's clock.
+    DUPLICATE: an id was taken. A schedule that must wait for its last occurrence is FIRED, with no next run.
 
     `offset_ms` is the zone's UTC offset at the next slot. `skipped` counts further slots that overlap prevents.
     """

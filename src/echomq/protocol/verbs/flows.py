@@ -616,10 +616,10 @@ def _only(plan: Plan[tuple[Mapping[str, Admission], ...]]) -> Plan[Mapping[str, 
 def add(root: Node) -> Plan[Mapping[str, Admission]]:
     """Add a flow and return each node's outcome by id. Existing nodes are left alone and give DUPLICATE.
 
-    Before any write, raises `InvalidInputError` for no children, a repeated id or more than 100 levels, and
+    Before any write, raises `InvalidInputError` if the flow has no children, a repeated id or more than 100 levels, and
     `StateError` if an id belongs to another job. If such a job appears while a flow across queues is being added, a
-    parent is left waiting; the error names it and says what to do (`remove_job`). After a `ServerFullError` the call
-    has left nothing.
+    parent is left waiting; the error names it and says what to do (`remove_job`). After a `ServerFullError`, nothing
+    from this call remains on the server.
     """
     return _only(add_bulk([root]))
 
@@ -656,7 +656,7 @@ def children_values(queue: str, job_id: str) -> Call[dict[str, bytes]]:
 
 
 def failures(queue: str, job_id: str) -> Call[dict[str, bytes]]:
-    """The errors of the children that failed this parent, by child id."""
+    """The errors of the children whose death killed this parent, by child id."""
     return _record(queue, job_id, "failed")
 
 

@@ -21,7 +21,7 @@ _decode: Final = msgspec.msgpack.Decoder(list[int]).decode
 class Totals(NamedTuple):
     """The statistics of the runs in one period. The `max_` fields are maxima, and the others are sums.
 
-    `run_us` is the total of `runs` measured run times, and `wait_ms` is the total of `waits` measured waiting times.
+    `runs` and `waits` count the run times and waiting times that are summed in `run_us` and `wait_ms`.
     """
 
     completed: int = 0

@@ -1,6 +1,6 @@
 """The basic job verbs: enqueue, claim, settle and recover (protocol §5). Each builds a `Call` and does no I/O.
 
-A job id is a `JOB` branded id, and a token is the attempts count that the claim returned. `at_ms` is Unix time on the
+A job id starts with `JOB`, and a token is the attempts count that the claim returned. `at_ms` is Unix time on the
 caller's clock; `delay_ms` and `lease_ms` count from the server's current time. Bad arguments raise `InvalidInputError`
 at once. Problems that only the server can see raise `ServerError` when the call runs.
 """
@@ -78,7 +78,7 @@ __all__ = [
 ]
 
 LEASE_MS = 30_000
-"""The default lease, the same as in the original implementation."""
+"""The default lease, the same as in the protocol's original implementation."""
 
 Token = int | str
 
@@ -312,9 +312,10 @@ def retry(
 ) -> Call[RetryReply]:
     """Settle a failed attempt: store `error`, and run the job again after `delay_ms` or make it dead.
 
-    The job dies once its attempts reach `max_attempts`. Pass the token to make it dead now, or the token + 1 to retry
-    regardless (protocol §3). A job that would be retried but was cancelled while active dies as cancelled. `then` is
-    enqueued in the same step. If the job dies, `at_death` is enqueued too, instead of the callback in its envelope.
+    The job dies once its attempts reach `max_attempts`. Set `max_attempts` to the token to make the job dead now, or to
+    the token + 1 to retry regardless (protocol §3). A job that would be retried but was cancelled while active dies as
+    cancelled. `then` is enqueued in the same step. If the job dies, `at_death` is enqueued too, instead of the callback
+    in its envelope.
 
     With `in_order`, a job that has a lane is pending again at once, and the lane waits out its delay (protocol §6).
     """

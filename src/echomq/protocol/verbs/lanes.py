@@ -1,8 +1,8 @@
 """Lanes (protocol §6): a share of the queue for every tenant, served in turn.
 
-A lane is identified by a branded id of any namespace; `lane_id` makes one from any text. Concurrency limits and weights
-are stored with the queue, so they apply to every client. If a verb that changes a setting is given the lane's `name`,
-it stores the name too, for listings.
+A lane's id is an EchoMQ id with any three-letter prefix; `lane_id` makes one from any text. Concurrency limits and
+weights are stored with the queue, so they apply to every client. If a verb that changes a setting is given the lane's
+`name`, it stores the name too, for listings.
 """
 
 from __future__ import annotations
@@ -170,7 +170,10 @@ def drain(queue: str, group: str, *, budget: int = DELETE_STEP) -> Plan[int]:
 
 
 def reap(queue: str, group: str, *, scan: int = 100) -> Call[int]:
-    """Requeue the lane's jobs among the `scan` oldest expired leases, without counting a stall. Return how many."""
+    """Requeue the lane's jobs whose leases expired, without counting a stall, and return how many.
+
+    `scan` limits how many of the queue's expired leases are checked, oldest first.
+    """
     k = keys(queue)
     args = (group_of(group), integer("scan", scan, least=1, most=100_000))
     return Call("reap group", (k.active, k.pending), args, as_int, _LAPSED_REQUEUE_ONE_LANE, subject=group)

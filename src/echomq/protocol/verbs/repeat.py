@@ -160,7 +160,10 @@ def due(queue: str, *, now_ms: int, limit: int = 100) -> Call[tuple[Due, ...]]:
 
 
 def advance(queue: str, name: str, *, next_run_ms: int) -> Call[bool]:
-    """Set a schedule's next run, as the original client does after enqueuing. Return False if the record is gone."""
+    """Set a schedule's next run. Return False if the record is gone.
+
+    The protocol's original implementation does this after enqueuing an occurrence.
+    """
     args = (name, milliseconds("next_run_ms", next_run_ms))
     return Call("advance", _record(queue, name), args, as_flag, _ADVANCE, subject=name)
 

@@ -123,7 +123,7 @@ class JobView(Record, frozen=True):
 
 
 def run_of(started: str | None, token: int) -> tuple[int | None, str | None]:
-    """Parse the field `started` into a run's start time and worker. Both are None if the field is from another run."""
+    """Parse the field `started` into a run's start time and worker. Both are None unless that run has this `token`."""
     found = _STARTED.fullmatch(started or "")
     return (int(found[2]), found[3]) if found and int(found[1]) == token else (None, None)
 

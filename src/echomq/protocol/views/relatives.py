@@ -65,7 +65,7 @@ def _relatives(queue: str, reply: Reply) -> dict[Place, Relatives]:
 
 
 def failed_children(queue: str, parent: str) -> Plan[list[str]]:
-    """Return the ids of the children that have failed a parent and not completed since. They may be in any queue."""
+    """Return the ids of the children, in any queue, whose death killed the parent and that have not completed since."""
     key, cursor, found = (keys(queue).subkey(parent, "failed"),), "0", list[str]()
     while True:
         page: list[Reply] = yield Call("survey flow", key, (cursor, _STEP), as_list, _VIEW_FAILED_CHILDREN)

@@ -3,8 +3,8 @@
 -- KEYS[1] -> any key of the queue
 -- ARGV -> an id, the number of lanes that it was seen in, these lanes' groups; and so on
 -- returns three lists: (id, violation) pairs; (id, number of outstanding children) for each waiting parent; and the
---   parent in this queue of each child that is still awaited. A set of the wrong type counts as empty; audit_types.lua
---   reports it.
+--   parent's id for each child that a parent in this queue still waits for. A set of the wrong type counts as empty;
+--   audit_types.lua reports it.
 -- @include collect_garbage
 -- @include lane_counts
 -- @include flow_conflict

@@ -4,8 +4,8 @@
 -- uses the caller's count, and skips any lane whose state (a hash, see lane_state.lua) shows that a job has started or
 -- ended since the caller counted.
 -- KEYS[1] -> any key of the queue
--- ARGV[1] -> mend or ''   ARGV[2] -> the most active jobs that the script counts itself   then per lane: group, its
---   state or '', the caller's count
+-- ARGV[1] -> mend or ''   ARGV[2] -> the maximum number of jobs for the script to count itself
+-- then per lane: group, its state or '', the caller's count
 -- returns the violations
 -- @include collect_garbage
 -- @include lane_state

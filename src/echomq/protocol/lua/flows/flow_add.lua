@@ -1,12 +1,13 @@
 #!lua
--- flow add: atomically add the nodes of a flow that belong to this queue, parents first (protocol §8). So that the call
--- can be repeated, a node is skipped if it was added before, which its row, its stored result or the subkeys of a
--- finished parent show. A node is also skipped if its parent has recorded its outcome or has finished.
+-- flow add: atomically add the nodes of a flow that belong to this queue, parents first (protocol §8). Safe to repeat:
+-- a node is skipped if it has a row, a stored result or the subkeys of a finished parent. It is also skipped if its
+-- parent has recorded its outcome or has finished.
 -- KEYS[1] -> pending; or flow:backup:<digest> when adding the root of a cross-queue flow, which accepts that backup
--- ARGV -> five per node: id, payload, parent or '', link, children. link is fp or id, followed by the parent's queue if
---   that is different; children is the number of children, 0 for a leaf. If any node has options: '', then id, name,
---   value for each option. The options are those of admit.lua, plus `also`, a parent's `expires_in`, and for the first
---   node `once`, which treats its id like a deduplication key. Only the first node may have a key or an own id.
+-- ARGV -> five per node: id, payload, parent or '', link, children. link is `fp` (a death kills the parent) or `id`
+--   (a death is ignored), followed by the parent's queue if that is different; children is the number of children, 0
+--   for a leaf. If any node has options: '', then id, name, value for each option. The options are those of admit.lua,
+--   plus `also`, a parent's `expires_in`, and for the first node `once`, which treats its id like a deduplication key.
+--   Only the first node may have a key or an own id.
 -- returns per node, in order: 1 added, 0 already there; or, without writing, EMQSTATE flow add <id> followed by: not of
 --   this flow, not a parent, has other children, has no copy; or EMQSTATE flow held by <id>, followed by that job's
 --   function name in JSON if it is a different function

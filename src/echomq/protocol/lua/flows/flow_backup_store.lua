@@ -3,7 +3,7 @@
 -- flow_add.lua accepts it. Safe to repeat.
 -- KEYS[1] -> flow:backup
 -- ARGV[1] -> digest   ARGV[2] -> the part's number, from 1   ARGV[3] -> number of parts   ARGV[4] -> the part
--- ARGV[5] -> ms until a worker may take over from the sender   ARGV[6] -> ms to wait for the next part, or the root
+-- ARGV[5] -> ms until a worker may take over from the sender   ARGV[6] -> ms to wait for the next part or for the root
 -- returns 1
 -- @include now
 local due, copy = string.format('%.0f', now + tonumber(ARGV[5])), KEYS[1] .. ':' .. ARGV[1]

@@ -1,6 +1,6 @@
 #!lua flags=no-writes
--- flow existing children: find the children of parents in other queues that need not be added, because they are still
--- live or their notice is in the outbox (protocol §8).
+-- flow existing children: for children whose parents are in other queues, find which need not be added, because they
+-- are still live or their notice is in the outbox (protocol §8).
 -- KEYS[1] -> flow:outbox
 -- ARGV[1] -> how many of the outbox's entries are still to be read, or '' for all
 --   then three per child: id, parent, the parent's queue

@@ -4,7 +4,7 @@
 -- KEYS[1] -> flow:parts:<digest>   KEYS[2] -> flow:adding
 -- ARGV[1] -> digest   ARGV[2] -> the part's number, from 1   ARGV[3] -> number of parts   ARGV[4] -> ms to wait for the
 --   next part   then the nodes, as for flow_add.lua
--- returns 1 the flow is accepted; 0 parts are missing
+-- returns 1 if the flow is accepted; 0 if parts are still missing
 -- @include key_prefix
 -- @include flow_arguments
 redis.call('LLEN', base .. 'flow:adding')

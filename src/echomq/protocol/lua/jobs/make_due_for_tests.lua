@@ -6,8 +6,8 @@
 --   lanes' `starts` lists, whose times also move
 -- returns how many moved in each set of jobs or schedules
 -- invariant: order is kept, and paused or ended schedules stay paused or ended. In a schedule's record only `ended_ms`
---   changes. In a row only `due`, `latest`, a waiting parent's `at`, and the `due_ms` of a job in a wait change, even
---   if that job is dead (protocol §15).
+--   changes. In job rows, the only fields that change are `due`, `latest`, a waiting parent's `at`, and the `due_ms` of
+--   a job in a wait, even if that job is dead (protocol §15).
 -- @include key_prefix
 -- @include wake
 -- @include lane_wait

@@ -1,10 +1,10 @@
 #!lua
 -- output put: append items that a run has yielded (protocol §16). The list begins with the run's token, and a later run
 -- replaces the list. Items that are already stored are skipped, so this is safe to repeat. Items that would leave a gap
--- are skipped too. The message is published only if this server has a subscriber, since it also goes to replicas and
--- all cluster nodes.
+-- are skipped too. The items are announced only if this server has a subscriber, since a published message also goes to
+-- replicas and all cluster nodes.
 -- KEYS[1] -> row     KEYS[2] -> row:output
--- ARGV[1] -> token   ARGV[2] -> how many items come before these   ARGV[3] -> keep ms
+-- ARGV[1] -> token   ARGV[2] -> how many items come before these   ARGV[3] -> the list's TTL in ms
 -- ARGV[4] -> channel   ARGV[5] -> the message that announces these items   ARGV[6...] -> items
 -- returns {how many items the list has, how many connections got the message}; EMQSTALE output token mismatch
 -- @include best_effort

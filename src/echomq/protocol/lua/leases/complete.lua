@@ -1,7 +1,7 @@
 #!lua flags=allow-oom
 -- complete: complete one job and enqueue its callback, if any (protocol §5).
--- Workers use this only for a job that has a callback or was forwarded, and otherwise complete_many.lua or
--- complete_and_claim.lua.
+-- Workers use this only for a job that has a callback, or for a callback that they forwarded to another queue.
+-- Otherwise they use complete_many.lua or complete_and_claim.lua.
 -- KEYS[1] -> active   KEYS[2] -> row
 -- ARGV[1] -> id       ARGV[2] -> token   ARGV[3] -> base
 -- ARGV[4] -> result to keep, optional    ARGV[5] -> its ttl in ms, 0 keeps none

@@ -4,7 +4,7 @@
 -- KEYS[1] -> pending   KEYS[2] -> active
 -- ARGV[1] -> lease ms  ARGV[2] -> n
 -- then id, token, result, ttl ms (0 keeps none) per job
--- returns {the answers of complete many, the reply of claim, or the text of why it failed}; ERR arity, ERR lease, ERR n,
+-- returns {the reply of complete_many.lua, the reply or error text of claim.lua}; ERR arity, ERR lease, ERR n,
 --   ERR ttl, EMQKIND, before the first write
 -- @include check_shape
 local wrong = check_list_shape('EMQ.COMPLETEANDCLAIM', 2, 4, 2)

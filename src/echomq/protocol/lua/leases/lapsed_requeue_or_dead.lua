@@ -9,7 +9,8 @@
 -- ARGV[5] -> maximum stalls while running alone, or 0 to ignore the marks of mark_lapse_cause.lua
 -- ARGV[6] -> grace period ms   ARGV[7] -> lease ms   then id, token per job that the caller still holds
 -- returns {recovered ids, dead ids, 1 if the worker is not registered or else 0, {id, reason, ...} of the dead jobs
---   that were cancelled, with ARGV[5] the number of leases extended}; ERR if max or limit is not a positive integer
+--   that were cancelled, the number of leases extended if ARGV[5] is given};
+--   ERR if max or limit is not a positive integer
 -- @include job_place
 -- @include make_pending
 -- @include each_lapsed_lease

@@ -1,8 +1,9 @@
 #!lua flags=allow-oom
 -- mark lapse cause: store a mark in each job's row (the field `run`) that decides how a stall is counted if the current
--- run's lease expires (protocol §12.5). `alone` means that the job runs in a process by itself, and is refused once the
--- lease has expired. `crashed` means that the job's process has died, and expires the lease at once. `stopping` means
--- that the worker is shutting down, and is never overwritten by another mark.
+-- run's lease expires (protocol §12.5). The marks are:
+-- `alone`: the job runs in a process by itself. This mark is refused once the lease has expired.
+-- `crashed`: the job's process has died. This mark expires the lease at once.
+-- `stopping`: the worker is shutting down. No other mark overwrites this one.
 -- KEYS[1] -> active
 -- ARGV[1] -> alone | crashed | stopping   then id, token per job
 -- returns the ids that were not marked: stale, not active or gone; ERR arity

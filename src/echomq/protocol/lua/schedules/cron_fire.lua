@@ -6,8 +6,8 @@
 -- ARGV[1] -> name   ARGV[2] -> the stamp that was read   ARGV[3] -> its next slot, ms, or ''
 -- ARGV[4] -> its next run, ms, or inf   ARGV[5] -> the zone's offset at that slot, ms, or ''
 -- ARGV[6] -> how many additional slots are skipped because of `overlap`
--- ARGV[7...] -> fresh id, slot ms, due ms, payload of each occurrence, slots rising
--- returns {fired, next ms or -1, enqueued ids}; {lost, ..} if the record is unreadable, or it or its score changed
+-- ARGV[7...] -> fresh id, slot ms, due ms, payload of each occurrence, earliest slot first
+-- returns {fired, next ms or -1, enqueued ids}; {lost, ..} if the record is unreadable, or the schedule has changed
 --   since it was read; {early, ..} if not due on the server's clock; {duplicate, ..} if an id is taken; EMQKIND
 -- invariant: one occurrence per slot, and none beyond `max_runs`. With `overlap` or `after_end`, none is enqueued
 --   while the last is pending, scheduled, active or waiting for children.

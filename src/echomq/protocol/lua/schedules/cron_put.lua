@@ -5,7 +5,7 @@
 -- ARGV[1] -> name     ARGV[2] -> the stamp read from repeat, or ''   ARGV[3] -> the stamp from cron or plans, or ''
 -- ARGV[4] -> the registry it goes to   ARGV[5] -> next run ms, or inf   ARGV[6...] -> field, value ... of its
 --   record; an empty value removes the field, except for the template
--- returns 1; 0 when the name has changed since it was read, nothing written
+-- returns 1; 0, without writing, if the schedule has changed since it was read
 -- invariant: the name is in one registry; in `cron` and `plans` its history (last run, runs) and the fields of other
 --   clients are kept, in `repeat` there are only `every_ms`, `template` and the last run.
 -- @include schedule_record

@@ -2,9 +2,9 @@
 -- cron rename: rename a schedule within its queue, keeping its next run and history (protocol §9). This is atomic, so
 -- each run fires under exactly one name. A move to another queue takes several calls of declared_write.lua.
 -- KEYS[1] -> cron   KEYS[2] -> the record of the new name
--- ARGV[1] -> the new name   ARGV[2] -> the old one   ARGV[3] -> its stamp in cron that was read
+-- ARGV[1] -> the new name   ARGV[2] -> the old one   ARGV[3] -> the stamp that was read
 -- ARGV[4] -> optional: the stamp of a declared schedule that already has the new name, and is deleted
--- returns 1; 0 when the old name has changed since or is in repeat too, or when the new one is taken: nothing written
+-- returns 1; 0, without writing, if the schedule has changed or is also in repeat, or if the new name is taken
 -- invariant: the name is in one registry.
 -- @include schedule_record
 -- @include delete_schedule

@@ -6,7 +6,7 @@
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name   ARGV[2] -> the stamp that was read, or '' to create it   ARGV[3] -> cron | plans
 -- ARGV[4] -> next run ms, inf, or '' to delete it   ARGV[5...] -> field, value ...; an empty value removes the field
--- returns 1; 0 when the name has changed or is in repeat, nothing written
+-- returns 1; 0, without writing, if the schedule has changed or is in repeat
 -- invariant: the name is in one registry; it is in `declared` after a write, and not after a deletion.
 -- @include schedule_record
 -- @include delete_schedule

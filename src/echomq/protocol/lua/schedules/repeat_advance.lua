@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
--- repeat advance: set a schedule's next run, as the original client's pump does (protocol §9). This client's pump uses
--- repeat_fire.lua instead.
+-- repeat advance: set a schedule's next run, as the protocol's original implementation does (protocol §9). This
+-- client's pump uses repeat_fire.lua instead.
 -- KEYS[1] -> repeat   KEYS[2] -> record
 -- ARGV[1] -> name     ARGV[2] -> next run ms
 -- returns 1; 0 if the record is gone, in which case the name is removed from `repeat`; ERR next

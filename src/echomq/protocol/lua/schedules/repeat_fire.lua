@@ -5,10 +5,10 @@
 -- ARGV[1] -> name     ARGV[2] -> the score that was read   ARGV[3] -> fresh job id
 -- ARGV[4] -> payload   ARGV[5] -> SHA-1 of the template that it was built from; both optional, and by default the
 --   template is the payload
--- returns {fired, next ms}; {lost, score or -1} when another pump was first, the name is gone or has another template;
---   {early, score} before its time by the server's clock; {duplicate, score} when the id is taken;
---   {unreadable, -1} for a record without a period or a template: its member is dropped, so that it cannot stay due
---   for ever; EMQKIND
+-- returns {fired, next ms}; {lost, score or -1} if another pump fired it first, it is gone, or its template changed;
+--   {early, score} if it is not due on the server's clock; {duplicate, score} if the id is taken;
+--   {unreadable, -1} for a record without a period or a template, whose name is removed from `repeat` so that it cannot
+--   stay due forever; EMQKIND
 -- invariant: each slot has one occurrence; slots are at score + k x period, and the next slot is after now.
 -- @include now
 -- @include check_period

@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- view failed children: read a page of the children that have failed a parent, without their errors (protocol §8).
+-- view failed children: read a page of the children whose death killed a parent, without their errors (protocol §8).
 -- KEYS[1] -> the parent's :failed
 -- ARGV[1] -> cursor   ARGV[2] -> approximate page size
 -- returns the next cursor, 0 at the end; then the ids

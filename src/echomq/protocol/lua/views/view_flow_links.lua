@@ -4,10 +4,10 @@
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> a child that must always be listed   ARGV[2] -> the maximum number of other children per outcome
 -- ARGV[3] ... -> ids
--- returns for each job that still has any key: id; state; parent, parent_queue and also, or nil; 1 if it has gathered
---   children (protocol §15), or 0; the number of outstanding children, or nil; and if it has that number, a list
---   {count, some ids} for each of processed, failed and unsuccessful. A list over the maximum has only ARGV[1], unless
---   the call is for a single job.
+-- returns for each job that still has any key: id; state; `parent`, `parent_queue` and `also`, or nil; 1 if it has
+--   gathered children (protocol §15), or 0; the number of outstanding children, or nil; and if it has that number, a
+--   list {count, some ids} for each of processed, failed and unsuccessful. If a count exceeds ARGV[2], only the child
+--   ARGV[1] is listed, plus a sample if the call is for a single job.
 -- @include collect_garbage
 -- @include read_row
 -- @include values_key
@@ -15,7 +15,7 @@ local function ended(key)
   local most, found = tonumber(ARGV[2]), { redis.call('HLEN', key) }
   if found[1] == 0 then return found end
   if found[1] <= most then return { found[1], unpack(redis.call('HKEYS', key)) } end
-  -- HSCAN also returns the values, and results may be large, so scan `processed` with the smallest count.
+  -- HSCAN also returns the values, and results may be large, so scan `processed` with COUNT 1.
   local count = string.sub(key, -9) == 'processed' and 1 or most
   local page = #ARGV == 3 and redis.call('HSCAN', key, 0, 'COUNT', count)[2] or {}
   for i = 1, math.min(#page / 2, most) do found[i + 1] = page[2 * i - 1] end

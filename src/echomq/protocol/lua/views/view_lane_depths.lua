@@ -3,7 +3,7 @@
 -- weights, names and rates, but does report when a lane is resting because of its rate.
 -- KEYS[1] -> any key of the queue
 -- ARGV -> group ...
--- returns a list per lane that has pending jobs, as view_lanes does up to the head_times
+-- returns a list per lane that has pending jobs, in the format of view_lanes but ending with the head_times
 -- @include now
 -- @include key_prefix
 -- @include priority_runs

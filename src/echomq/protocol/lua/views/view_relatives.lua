@@ -2,9 +2,9 @@
 -- view relatives: read the links between some jobs and their flows, so that whole flows can be retried (protocol §8).
 -- KEYS[1] -> dead
 -- ARGV -> ids
--- returns for each job with a row: id; 1 if dead or 0; the start of its error; parent, parent_queue, parent_policy and
---   also, or nil; how many children have failed it; 1 if it is dead and would wait for a deleted child, or 0;
---   1 if it has gathered children (protocol §15), or 0
+-- returns for each job with a row: id; 1 if dead or 0; the start of its error; `parent`, `parent_queue`,
+--   `parent_policy` and `also`, or nil; how many children killed it by dying; 1 if it is dead and would wait for a
+--   deleted child, or 0; 1 if it has gathered children (protocol §15), or 0
 -- @include deleted_child
 local out = {}
 for _, id in ipairs(ARGV) do

@@ -77,7 +77,7 @@ local function parent_awaiting(parent, child)
   return state
 end
 
--- Record a child's result, even if the child had failed the parent before.
+-- Record a child's result, even if an earlier death of the child killed the parent.
 local function child_done(parent, child, result)
   if not parent_awaiting(parent, child) then return end
   check_types('pending')

@@ -21,8 +21,8 @@ local function expiring_later(payload, by)
   return digits and expiring_at(payload, digits + by) or payload
 end
 
--- Give a waiting job the new payload, and the earlier of its old and new due times. A debounced job always takes the
--- new time, and a throttled job keeps its old time.
+-- Give a waiting job the new payload. A debounced job takes the new due time, a throttled job keeps the old one, and
+-- any other job takes the earlier of the two.
 local function update_waiting(id, payload, due, max_wait, throttled)
   local row = read_row(id, 'state', 'group', 'attempts', 'due')
   local pending, group = row[1] == 'pending', row[2]

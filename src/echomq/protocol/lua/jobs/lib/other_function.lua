@@ -1,6 +1,6 @@
 -- Detect when two different job functions use the same deduplication key or own id, so that the sender can be warned
--- (protocol §7). Function names are JSON strings. If the key or the own id outlives its job, the function name is kept
--- for as long in `by:<key>` or `by:<job id>`.
+-- (protocol §7). Function names are JSON strings. If the key or the own id outlives its job, `by:<key>` or
+-- `by:<job id>` holds the function name for the same length of time.
 -- @include read_row
 -- @include best_effort
 

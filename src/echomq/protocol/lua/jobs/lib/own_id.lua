@@ -8,8 +8,8 @@ local function own_id_holder(key)
   return id and id_is_taken(id) and id
 end
 
--- Assign an own id to a job. The empty `dedup` field makes every code path that ends the job, including the native
--- module, check for keys to release.
+-- Assign an own id to a job. Also give its row an empty `dedup` field, so that every code path that ends the job,
+-- including the native module, checks for keys to release.
 local function take_own_id(id, text)
   redis.call('SET', base .. 'id:' .. text, id)
   redis.call('HSET', row_of(id), 'own_id', text, 'dedup', '')

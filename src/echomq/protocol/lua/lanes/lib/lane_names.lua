@@ -1,7 +1,7 @@
 -- A lane's name stays in `lanes` while the lane has a job, in any state, or a setting (protocol §6).
 -- `lanes:jobs` counts the jobs of each named lane, because scheduled jobs, dead jobs and waiting parents cannot be
--- looked up by lane. Older versions don't update the count, so if they stored a name or deleted its jobs, the name may
--- stay until `audit` repairs the queue.
+-- looked up by lane. Older versions don't update the count, so if they stored a lane's name or deleted the lane's jobs,
+-- the name may stay until `audit` repairs the queue.
 -- @include lane_counts
 
 -- Whether a lane has a limit, a weight or a pause. Pass `is_listed`, if known, to avoid the lookup in `glimit`.

@@ -1,6 +1,6 @@
 -- Round-robin claiming: lanes take turns with each other and with flat jobs, which have no lane (protocol §6, §12.3).
 -- The flat set counts as one more lane, so with L lanes on the ring, none waits for more than L other turns. The `turn`
--- key counts the lane turns left before the next flat job. In one turn a lane gets as many jobs as its weight.
+-- key holds the number of turns until the next flat job. In one turn a lane gets as many jobs as its weight.
 -- @include activate_job
 -- @include claim_flat
 -- @include lane_counts

@@ -1,8 +1,8 @@
 -- Make one job active once claim_flat.lua or lane_rotation.lua has picked it (protocol §5, §6).
 -- An id is dropped if it has no row, or if it is a leftover copy of a job in another state. A job that is cancelled or
 -- can never run becomes dead. None of these counts as a claim. If a job must die but its parent has a key of the wrong
--- type, the job is added to the list `stuck` instead. A claim skips up to 1,000 such jobs, and puts them back at its
--- end.
+-- type, the job is added to the list `stuck` instead. A claim skips up to 1,000 such jobs, and puts them back before it
+-- returns.
 -- `jobs` collects the reply: three entries that claim_reply.lua fills, then six per job.
 -- @include now
 -- @include parse_number

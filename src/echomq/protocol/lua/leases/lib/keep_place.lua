@@ -10,8 +10,8 @@ local function keep_place(id, group, due, kind, opened, claimed)
   redis.call('HSET', row_of(id), 'due_ms', string.format('%.0f', math.max(due, now)))
   local expiry = tonumber(expiry_of(redis.call('HGET', row_of(id), 'payload')) or nil)
   -- The lane waits no longer than until the job expires. The exception is a job that had already expired when it was
-  -- claimed: its consumer ran it anyway, so it ignores expiry. Ending the wait early would then make that consumer
-  -- claim the job again and again in a busy loop.
+  -- claimed, which shows that its consumer ignores expiry. Ending the wait early would then make that consumer claim
+  -- the job again and again in a busy loop.
   if expiry and expiry >= (tonumber(claimed) or 0) then due = math.min(due, expiry + 1) end
   if due > now then pause_lane(group, due, id, kind) end
   return make_pending(id, group) + (due > now and 0 or opened)

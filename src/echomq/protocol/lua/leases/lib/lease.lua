@@ -1,4 +1,5 @@
--- Return the deadline of a lease of `text` ms from now, as a string, or nil and a refusal (protocol §4).
+-- Return the deadline of a lease that starts now, as a string, or nil and a refusal (protocol §4). `text` is the
+-- lease's length in ms.
 -- @include now
 -- @include parse_number
 

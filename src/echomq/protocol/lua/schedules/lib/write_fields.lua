@@ -1,5 +1,5 @@
--- Write the field, value pairs from ARGV[first] on to a schedule's record (protocol §9). An empty value removes its
--- field, except for the template.
+-- Write the field, value pairs that start at ARGV[first] to a schedule's record (protocol §9). An empty value removes
+-- its field, except for the template.
 local function write_fields(record, first)
   local kept, removed = {}, {}
   for i = first, #ARGV, 2 do
