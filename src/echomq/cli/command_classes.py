@@ -1,4 +1,4 @@
-"""Typer classes that give every command `--app`, and help that is grouped into sections and hides aliases.
+"""Typer classes that add `--app` to every command, group the help into sections, and hide aliases from the help.
 
 Typer does not export the classes of its contexts, parameters and formatters, so they are annotated as `Any`.
 """

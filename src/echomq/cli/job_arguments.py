@@ -104,7 +104,7 @@ def json_mistake(text: str) -> str:
     if not text.lstrip().startswith(("[", "{")):
         return ""
     try:
-        json.loads(text)  # json reports the line and column, but msgspec is stricter
+        json.loads(text)  # try json first, as it reports the line and column; msgspec then catches what json allows
         msgspec.json.decode(text)
     except json.JSONDecodeError as error:
         return f"{error}, near {text[max(error.pos - 20, 0) : error.pos + 20]!r}"

@@ -227,7 +227,7 @@ def _on_console(handler: logging.Handler) -> bool:
 def _may_print(quiet: _QuietLibraries, handler: logging.Handler) -> bool:
     """Whether a handler may write to the console, directly or by forwarding records to other handlers.
 
-    Other handlers from installed libraries are assumed to write to a file or a service.
+    An unrecognised handler from an installed library is assumed to write to a file or a service.
     """
     if isinstance(handler, logging.StreamHandler):
         return _on_console(cast("logging.Handler", handler))
@@ -241,7 +241,7 @@ def configure(level: Level | None, form: Format | None = None, target: str = "")
 
     The package of `target` is treated as application code rather than as a library, even if it is installed.
 
-    An app that has configured logging keeps its handlers unless `form` is given, and its level unless either argument
+    An app that has configured logging keeps its handlers unless `form` is given, and its level unless `level` or `form`
     is given. Its startup hooks may still replace what is set up here: see `hook_logging`.
     """
     enable_loggers()

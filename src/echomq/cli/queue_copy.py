@@ -123,8 +123,8 @@ class QueueCopy:
     def _job_counts(self) -> dict[str, object]:
         """Read the source's job counts.
 
-        Comparing the counts from before and after the copy detects a sender or worker that was active, even after the
-        keys of its queue were compared.
+        They are compared before and after the copy, to catch a sender or worker that changed a queue after its keys had
+        been checked.
         """
         found: dict[str, object] = {}
         for queue in self._source.run(together(overview(name, sample=1) for name in self.queues)):

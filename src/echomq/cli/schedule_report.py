@@ -42,7 +42,7 @@ def run_text(when: datetime, tz: tzinfo, now: datetime) -> str:
 
 
 def run_fields(runs: Sequence[datetime], tz: tzinfo, now: datetime, *, otherwise: str) -> list[tuple[str, str]]:
-    """Return the lines of `output.fields` that list the next runs."""
+    """Return the lines for `output.fields` that list the next runs."""
     first, *rest = [run_text(run, tz, now) for run in runs] or [otherwise]
     return [("next runs" if rest else "next run", first), *(("", line) for line in rest)]
 

@@ -78,7 +78,7 @@ class ScenarioQueue(QueueReader):
             return error
 
     def race(self, connectors: Sequence[Connector], calls: Sequence[Call[Any]]) -> list[str]:
-        """Run one call on each connector at the same moment. Return their verdicts or errors, sorted."""
+        """Run the calls at the same moment, one per connector. Return each one's `verdict` or error message, sorted."""
         start, verdicts = Barrier(len(calls)), list[str]()
 
         def run(connector: Connector, call: Call[Any]) -> None:

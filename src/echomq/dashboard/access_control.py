@@ -116,8 +116,8 @@ class AccessControl:
         if len(form) > MAX_FORM_BYTES:
             return refused(413, "Nothing was changed: the form is larger than 1 MiB.")
         if self._prefix is not None:
-            # Strip the configured prefix from the path, unless the web framework has already done so. Assume that it
-            # has if it reports a prefix, or if the path is a page's name, even a name that equals the prefix.
+            # Strip the configured prefix from the path, unless the web framework already has. The path counts as
+            # stripped if it is a page's name (even one that equals the prefix), or if the framework reports a prefix.
             is_below = prefix or path.strip("/") in PAGES
             prefix, path = self._prefix, path if is_below else below(self._prefix, f"/{path.lstrip('/')}")
         # Some web frameworks add a trailing slash to every path of a mounted app.

@@ -50,7 +50,7 @@ def by_id(visit: Visit, text: str | None) -> Html:
 def waits(visit: Visit, retrying: int) -> Html:
     """Render how many scheduled jobs are sleeping, gathering or waiting for a signal.
 
-    Like the counts in the state tabs, these ignore all of the page's filters except the queue.
+    Like those in the state tabs, these counts ignore all of the page's filters except the queue.
     """
     queues = [queue.name for queue in shared_reads.queues(visit) if queue.scheduled]
     if visit.preview or not queues:

@@ -1,4 +1,4 @@
-"""Read rates, waiting times and run times for the last hour, day or month, and render them as charts and tables."""
+"""Charts and tables of job rates, waiting times and run times for the last hour, day or month."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def read(visit: Visit, queues: tuple[str, ...], period: str, name: str = "") -> 
 
 
 def of_queue(visit: Visit, queue: str) -> Html:
-    """Render charts of a queue's runs and a table by job name, or only the runs of the `name` parameter's job."""
+    """Render charts of a queue's runs and a table by job name. If the URL has a `name`, chart only that job."""
     period, name = visit.param("period", "hour"), visit.param("name")
     if name:
         return of_job(visit, queue, name, period, link(_here(visit, name=""), "All job names"))

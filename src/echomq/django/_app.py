@@ -62,7 +62,7 @@ def follow_eager_setting() -> None:
         from echomq.app.testing.always_eager import AlwaysEager
 
         _eager.append(AlwaysEager(mq).__enter__())
-    # Leave eager mode, unless `mq.testing()` has replaced the eager-mode context that was entered here.
+    # Turn eager mode off, unless `mq.testing()` has replaced the eager-mode context that was entered here.
     elif not is_wanted and mq.backend.eager in _eager:
         _eager.pop().__exit__(None, None, None)
 

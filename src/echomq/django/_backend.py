@@ -44,8 +44,8 @@ R = TypeVar("R")
 class Backend(BaseTaskBackend):
     """The backend for Django's tasks: write `"BACKEND": "echomq.django.Backend"` in an entry of `TASKS`.
 
-    The entry's `QUEUES` are the queues that workers serve. Its `OPTIONS` are the arguments of `EchoMQ`, where
-    `keep_info` is True by default because `get_result` needs it, and the four below. A wrong option raises
+    The entry's `QUEUES` are the queues that workers serve. Its `OPTIONS` are the arguments of `EchoMQ` and the four
+    options below. `keep_info` is True by default, because `get_result` needs it. A wrong option raises
     `ImproperlyConfigured`.
 
     * `enqueue_on_commit`: Inside an atomic block, send a task only after the commit. Default: True.

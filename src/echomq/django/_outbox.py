@@ -131,8 +131,8 @@ def add(connection: BaseDatabaseWrapper, call: CallOrFlow[R]) -> Job[R]:
 def once(connection: BaseDatabaseWrapper, key: str) -> bool:
     """Record `key` in the connection's transaction. Return False if a committed transaction has recorded it already.
 
-    While another transaction has recorded it and is still open, this waits. Raises `InvalidInputError` outside an
-    atomic block, and unless `key` is printable text of up to 200 characters.
+    If another open transaction has recorded the key, this waits for that transaction to end. Raises `InvalidInputError`
+    outside an atomic block, and unless `key` is printable text of up to 200 characters.
     """
     db = _database("once", connection)
     if not db.in_atomic_block:

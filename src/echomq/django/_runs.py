@@ -116,7 +116,7 @@ def _plain_function(task: base.Task[..., Any]) -> Callable[..., object]:
     def run_task(*args: object, **kwargs: object) -> object:
         job, earlier = current_job(), None
         if job.failures:
-            with suppress(EchoMQError):  # the task can run without its earlier attempts
+            with suppress(EchoMQError):  # run the task even if its failed attempts can't be read
                 earlier = mq.handle(job.id, queue=job.queue).info().failed_attempts
         run = _Run(task, job, args, kwargs, earlier)
         try:

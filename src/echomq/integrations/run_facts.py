@@ -21,7 +21,7 @@ _spans: Final[WeakValueDictionary[str | None, UseSpan]] = WeakValueDictionary()
 def keep_span(job: JobContext, use: UseSpan) -> None:
     """Store a function that makes the run's span current again, for `in_span_of`.
 
-    The function lives as long as the run's `state`, which is until the end of the run has been logged.
+    The function lives as long as the run's `state`, which is kept until the run's outcome has been logged.
     """
     _spans[job.id] = job.state["echomq.span"] = use
 

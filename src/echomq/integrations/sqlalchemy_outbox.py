@@ -220,7 +220,7 @@ class Outbox:
         return bind
 
     def _write(self, db: sa.Connection, insert: sa.Insert, row: dict[str, Any]) -> str | None:
-        """Insert a row into the table that workers read, if possible, and return the schema that it was written to."""
+        """Insert a row in the workers' schema, or in the session's if the table is missing. Return the schema used."""
         schema = self._schema
         if not self._has_table and db.schema_for_object(_OUTBOX) != schema:
             self._has_table = _has_table(db, _OUTBOX, schema)

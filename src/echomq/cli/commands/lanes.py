@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from echomq.wire import Connector
 
 _Outcome: TypeAlias = tuple[str, str, dict[str, object]]
-"""The result of an action: the outcome's name, the end of the message, and extra JSON fields."""
+"""An action's result: the outcome's name, the text to print after "lane X of queue Y", and extra JSON fields."""
 
 
 def _weight(text: str) -> int:

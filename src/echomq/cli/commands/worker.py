@@ -1,6 +1,6 @@
 """`echomq worker`: run an app's jobs."""
 
-# Annotations are not postponed here, or Typer would compile each of them several times at every start.
+# Don't postpone annotations in this module: Typer would compile each of them several times at every start.
 
 import logging
 import os

@@ -1,1 +1,1 @@
-"""The scenarios, one module per topic. Each states its rule in one sentence, without referring to our code."""
+"""The scenarios, one module per topic. A scenario states its rule in one sentence, without referring to our code."""

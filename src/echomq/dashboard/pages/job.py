@@ -152,8 +152,8 @@ def _items(written: str) -> Html:
 def _result(visit: Visit, job: JobInfo, seen: JobDetails) -> Html:
     """Render a job's result.
 
-    A list of strings is shown primarily as joined text only if the job's function is known to be a generator. The
-    stored value alone does not distinguish a stream from an ordinary list.
+    A list of strings is shown both as a list and as joined text. The text comes first only if the job's function is
+    known to be a generator, since a stored stream looks like an ordinary list.
     """
     written, known = result(visit, seen.result), visit.mq.names.get(job.name or "")
     if not (text := as_text(written)):
