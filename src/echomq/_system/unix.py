@@ -128,9 +128,9 @@ def _prctl() -> Any:
 class ProcessTree:
     """A child process from `start_python` and all its descendants.
 
-    The child must have asked to be sent `KILL` when its parent exits (see `signal_at_parents_end`). It then dies with
-    this process even while it is not running Python code. The constructor raises `OSError` if it cannot arrange for the
-    child to die with this process.
+    The child must have asked to be sent `KILL` when its parent exits (see `signal_at_parents_end`), so that it need not
+    be running Python code to die with this process. The constructor raises `OSError` if it cannot arrange for the child
+    to die with this process.
     """
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:

@@ -178,7 +178,7 @@ _KILL_ON_CLOSE: Final = 0x2000
 
 
 class ProcessTree:
-    """A Windows job object. Windows kills its processes when its handle is closed, which happens when we exit."""
+    """A Windows job object, whose processes are killed when its handle is closed, which happens when we exit."""
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self._process = process

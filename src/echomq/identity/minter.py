@@ -41,7 +41,7 @@ def _random_node(other_than: int | None = None) -> int:
 class Minter:
     """A thread-safe source of strictly increasing ids for one process.
 
-    `node` tells processes apart. It is random until a connector sets the one it has leased. `clock_ms` returns Unix
+    `node` tells processes apart, and is random until a connector sets it to a leased number. `clock_ms` returns Unix
     milliseconds, and may safely stall or go backwards.
     """
 
@@ -111,7 +111,7 @@ class Minter:
         The block starts at the time `now_ms`, or right after the previous block if that is later.
         """
         floor = (now_ms - EPOCH_MS) << SEQUENCE_BITS
-        if self._is_random:  # another process may have the same random node, so start at a random sequence
+        if self._is_random:  # another process may have the same random node, so start at a random sequence number
             floor += int.from_bytes(os.urandom(2)) & MAX_SEQUENCE >> 1
         # No function is called between reading `_next_tick` and updating it, so a signal handler cannot mint in
         # between.

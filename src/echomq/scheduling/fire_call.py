@@ -27,7 +27,8 @@ def fire_call(
     Raises `InvalidInputError` if this host lacks the schedule's time zone.
     """
     stored_ms, due_ms = stored_slot(entry), entry.next_ms
-    # If the next run's time is not known yet, create no job. The script checks whether the previous run has finished.
+    # An `after_end` schedule has no next time while it waits for a run to end. So create no job, and only let the
+    # script check on that run.
     if stored_ms is None or due_ms is None:
         return store.fire(entry, ())
     times = schedule_times(entry.name, definition, stored_ms)

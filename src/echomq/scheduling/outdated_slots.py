@@ -82,8 +82,7 @@ def stored_slot(entry: ScheduleRecord) -> int | None:
 def timetable_of(entry: ScheduleRecord, definition: ScheduleDefinition) -> Timetable:
     """Return a stored schedule's timetable.
 
-    An interval without an anchor is counted from the next scheduled time. If the schedule has none, it is counted from
-    the last scheduled time, or else from `start`.
+    A period without an anchor is counted from the next scheduled time, or else the last one, or else `start`.
     """
     return Timetable.of(definition, stored_slot(entry) or entry.history.last_slot_ms or definition.start_ms or 0)
 

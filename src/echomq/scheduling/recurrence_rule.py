@@ -125,7 +125,7 @@ class RecurrenceRule:
         return today.year, day_of(today.replace(month=1, day=1)), day_of(today.replace(month=12, day=31)) + 1
 
     def _count_days(self, first: int, end: int) -> int:
-        """Count the days from `first` to before `end` that pass the filters."""
+        """Count the days in `range(first, end)` that pass the rule's filters."""
         count = 0
         for year in range(date_of(first).year, date_of(end - 1).year + 1):
             days = _days_of_year(self.days, year)

@@ -35,8 +35,8 @@ async def run_plan(
 ) -> T:
     """Run the plan's calls through `submit` and return its result. A call's `EchoMQError` is thrown into the plan.
 
-    A list of calls goes to `submit_many` or, if that is None, to `submit` one call at a time. Connectors pass anything
-    that is not a `Call` here, so this raises `InvalidInputError` if it is not a plan either.
+    A list of calls goes to `submit_many` or, if that is None, to `submit` one call at a time. Raises
+    `InvalidInputError` if `plan` is not a plan, since connectors treat anything other than a `Call` as one.
     """
     if not isinstance(plan, Generator):
         raise not_a_call(plan)

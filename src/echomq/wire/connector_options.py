@@ -69,12 +69,12 @@ class ConnectorOptions:
     Args:
         fence: The version string that the deployment must have (protocol §11).
         timeout: Seconds that each call waits for a server that is down, loading or busy.
-        patience: Replaces `timeout` with seconds that count from when the server went down, so that later calls fail
-            after one try. It does not apply until a server has answered once.
+        patience: Like `timeout`, which it replaces, but counted from when the server went down, so that later calls
+            fail after one try. It does not apply until a server has answered once.
         connect_timeout: Seconds of silence after which a connect fails. Default: the URL's, else `timeout` if you
             change that, else 2.
-        call_timeout: Seconds of silence after which a connection with an unanswered call is dropped. The URL's replaces
-            the default.
+        call_timeout: Seconds of silence after which a connection with an unanswered call is dropped. Default: the
+            URL's, else 5.
         primary_only: Refuse a replica from the start, instead of from the first write.
         replicas: How many replicas must acknowledge a send or a completion before it returns. Default: the URL's.
         replica_patience: Seconds to wait for the replicas once they fall behind. Default: `patience`, else `timeout`.

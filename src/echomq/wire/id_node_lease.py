@@ -1,4 +1,4 @@
-"""Leases the node number in ids from the server, so that no two live processes mint the same id (protocol §1).
+"""Leases an id node number from the server, so that no two live processes mint the same id (protocol §1).
 
 There is one lease per process and server, shared by all connectors. Any of them may renew it, which takes at most one
 command every 20 s.

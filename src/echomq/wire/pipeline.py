@@ -5,8 +5,8 @@ Replies are matched in the order of sending. A call whose caller has gone still 
 A call that got `NOSCRIPT` never ran. Once the rest of its round trip is answered, all such calls are resent in order,
 after one `SCRIPT LOAD` per script. No later call overtakes them, and nothing runs twice.
 
-A native command that the server declines or does not know never ran either, and is resent in the same way as a script.
-If it was a claim or a settlement, its queue goes straight to the script for a while.
+A native command that the server declines or does not know never ran either, so the equivalent script is sent in the
+same way. After a declined claim or settlement, that queue goes straight to the script for a while.
 
 Calls to one queue run in the order of sending, unless marked as unordered. So a command that might be declined is sent
 as a script if another call to its queue comes right after it. If a call might still have to be resent, later calls to
@@ -186,7 +186,7 @@ class Pipeline(Generic[S]):
         # For each queue, the script of an unanswered call that may have to be resent.
         self._unproven: dict[str, object] = {}
         self._preference = native_or_script.ScriptPreference()
-        # The scripts that are known to work on this connection: first as Lua scripts, then as native commands.
+        # The scripts that are known to work on this connection, as a pair: (sent as Lua, sent as native commands).
         self._proven: tuple[set[Script | None], set[Script | None]] = (
             {None},
             {None},

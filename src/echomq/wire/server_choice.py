@@ -1,4 +1,4 @@
-"""Chooses the server: the one at a given URL, or else the embedded server, which is logged once and can be disabled."""
+"""Chooses the server at a given URL, or else the embedded server, whose use is logged once and can be disabled."""
 
 from __future__ import annotations
 
@@ -144,7 +144,7 @@ class ServerChoice:
         self._found_home: os.PathLike[str] | None = None
         # Parse now, so that an invalid URL fails on the line that gives it.
         self.target = target = None if url is None else self._target_of(url)
-        # Import the modules needed for connecting now. The first send may come from a signal handler or finalizer,
+        # Import up front the modules needed for connecting. The first send may come from a signal handler or finalizer,
         # where imports can fail.
         if target is None:
             with suppress(EmbeddedServerError):

@@ -18,7 +18,7 @@ from echomq.protocol.call import Reply
 from echomq.protocol.errors import EchoMQError
 
 BUFFER: Final = 1_000
-"""How many messages a subscriber may fall behind by default."""
+"""The default number of unread messages that are kept for a subscriber."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -100,8 +100,8 @@ class SlotMap:
         node = self._members.get((host, int(port)))
         if node is None:
             self.refresh_soon()
-            # Leave the hash slot with its old node until the map is refreshed, if the MOVED reply is not enough to
-            # connect. It lacks the host name that TLS needs, and has no address for a node that announces none.
+            # If we cannot connect from the MOVED reply alone, keep the hash slot's old node until the map is refreshed.
+            # The reply lacks the host name that TLS needs, and has no address for a node that announces none.
             if self._uses_hostnames or (host == "?" and self._members):
                 return int(slot)
         self.owners[int(slot)] = node or self._node_at(host, int(port), sender)

@@ -36,13 +36,13 @@ class AsyncConnector:
     `where` is a URL, a `Source`, or None for the embedded server; an invalid URL raises `InvalidInputError`. Every
     connect checks the server's version fence (protocol §11), and a task renews the id node lease (§1).
 
-    It reconnects automatically after a lost connection, in a new event loop and in a forked child. A call that had been
-    written when the connection died fails with `DisconnectedError(sent=True)` and is never repeated, unless it only
-    reads. A connection that has been idle for some seconds is pinged before it is used.
+    It reconnects automatically after a lost connection, a change of event loop or a fork. A call that had been written
+    when the connection died fails with `DisconnectedError(sent=True)` and is never repeated, unless it only reads. A
+    connection that has been idle for some seconds is pinged before it is used.
 
     A call that certainly did not run is sent again, within `timeout` or `patience`: to the same server if that is
-    loading or busy, and on a new connection if it has become a replica. Connectors that share a `reachability` count
-    their patience from the same outage. Timeouts are in seconds.
+    loading or busy, and on a new connection if it has become a replica. If connectors share a `reachability`, their
+    `patience` counts from the same outage. Timeouts are in seconds.
     """
 
     def __init__(

@@ -161,7 +161,7 @@ class Reconnector:
             connection.write(self._unsent)
 
     def _ping_first(self, connection: AsyncConnection) -> None:
-        """Ping a connection that has been idle for long, and hold back the calls until it answers or is replaced."""
+        """Ping a long-idle connection, and hold back the calls until it answers or is replaced."""
         call, seconds = connection.pipeline.keepalive, min(self._options.connect_s, self._options.call_timeout)
         answered: asyncio.Future[None] = self._loop.create_future()
         answered.add_done_callback(self._pinged)
@@ -384,8 +384,8 @@ class Reconnector:
     async def _connect(self) -> AsyncConnection | None:
         """Return a new connection, or None if the server is a cluster and the calls were passed to its router."""
         if self._guard is None:
-            # Start an async generator whose cleanup closes the socket. An event loop finalizes its async generators
-            # just before it closes, which is the last chance to do so.
+            # Start an async generator whose cleanup closes the socket. An event loop finalizes its async generators as
+            # it shuts down, which is our last chance to close the socket.
             self._guard = self._until_loop_ends()
             await anext(self._guard)
         options = replace(self._options, connect_timeout=self._reachability.connect_s(self._options))

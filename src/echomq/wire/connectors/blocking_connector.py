@@ -92,8 +92,8 @@ class Connector:
     connection that has been idle for some seconds is pinged before it is used.
 
     A call that certainly did not run is sent again, within `timeout` or `patience`: to the same server if that is
-    loading or busy, and on a new connection if it has become a replica. Connectors that share a `reachability` count
-    their patience from the same outage. Timeouts are in seconds.
+    loading or busy, and on a new connection if it has become a replica. If connectors share a `reachability`, their
+    `patience` counts from the same outage. Timeouts are in seconds.
     """
 
     def __init__(
@@ -221,8 +221,8 @@ class Connector:
     def run_many(self, calls: Iterable[Call[T]], *, timeout: Timeout = DEFAULT) -> list[T | EchoMQError]:
         """Run the calls and return their results in order. Errors (see `run`) are returned instead of raised.
 
-        They take one round trip, or several if there are more than `max_pending` or the server allows. `timeout` is in
-        seconds and applies to each batch of `max_pending // 4` calls.
+        The calls are sent in batches of `max_pending // 4`. Each batch takes one round trip, unless it exceeds the
+        server's limits. `timeout` is in seconds and applies to each batch.
         """
         check_calls(calls)
         self._renew_node_lease()

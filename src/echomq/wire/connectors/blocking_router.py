@@ -70,8 +70,8 @@ class BlockingRouter:
                 pauses |= self._try_once(node, by_node[node], timeout)
             if not pauses:
                 return
-            # Retry the calls of the hash slots that need no pause first. If they were sent after a call that the node
-            # refuses again, they would be held back with it.
+            # First retry the calls whose hash slots need no pause. If they were sent after a call that the node refuses
+            # again, they would be held back with it.
             slot_pauses = {entry.slot: pause for entry, pause in pauses.items()}
             calls = sorted((entry for entry in calls if entry in pauses), key=lambda entry: slot_pauses[entry.slot] > 0)
             time.sleep(min(pauses.values()))  # until the first call may be retried

@@ -89,7 +89,7 @@ def try_start_lock(folder: Folder) -> int | None:
 def share_start_lock(folder: Folder) -> int | None:
     """Return a duplicate of this thread's descriptor of the start lock, or None if it has none or cannot lock it.
 
-    This is for a signal handler or finalizer that has interrupted its own thread while that was starting the server. It
+    This is for a signal handler or finalizer that interrupts a thread in the middle of starting the server. The handler
     cannot wait for the interrupted code to take the lock or pass it on. So both launch a supervisor with the same open
     lock file, and the second supervisor exits.
     """

@@ -90,7 +90,7 @@ class Failure:
 
 
 def server_arguments(home: str, socket: str, *, durable: bool, module: str = "") -> list[str]:
-    """Return the server's settings as command-line arguments. The server does its own quoting."""
+    """Return the server's settings as command-line arguments. Values are unquoted, because the server quotes them."""
     settings = {
         "port": "0",
         "unixsocket": socket,
