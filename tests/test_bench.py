@@ -125,7 +125,7 @@ def test_chart_scales_each_group_separately_and_escapes_names() -> None:
     assert {"a <b>", "R&D", "400/s"} <= {each.text for each in picture.iterfind("{*}text")}
 
 
-def test_faults_counts_lost_and_repeated_jobs() -> None:
+def test_fault_check_counts_lost_and_repeated_jobs() -> None:
     from worker import Execution, faults
 
     ran = [Execution(number, 0.0) for number in (0, 1, 1, 3)]

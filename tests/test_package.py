@@ -116,7 +116,7 @@ def test_every_lua_script_starts_with_a_header_comment() -> None:
 
 
 @pytest.mark.slow
-def test_every_python_that_make_would_use_runs() -> None:
+def test_interpreter_search_lists_one_working_python_per_supported_version() -> None:
     lines = run("sh", ".ci/pythons").splitlines()
     assert lines
     versions = [line.split(" ", 1)[0] for line in lines]

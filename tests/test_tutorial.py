@@ -27,7 +27,7 @@ def test_tutorial_commands_print_the_documented_output(tmp_path, server):
 
 
 @pytest.mark.slow
-def test_how_it_works_example_lists_retry_delay_and_sleep_by_due_time(tmp_path):
+def test_example_on_the_how_it_works_page_lists_its_scheduled_jobs_by_due_time(tmp_path):
     assert follow(DOCS / "how-it-works.md", tmp_path) == ["python timeline.py", "echomq jobs --state scheduled"]
     listed = python("-m", "echomq", "jobs", "--state", "scheduled", folder=tmp_path).stdout
     assert listed.index("call_bank") < listed.index("remind") < listed.index("trial")

@@ -87,7 +87,7 @@ def test_search_page_reports_its_scan_count_and_the_next_page_continues(
     assert ids(second.jobs) == ids(found) == [needle.id]
 
 
-def test_job_walk_read_stops_after_one_megabyte(mq: EchoMQ, queue: str, send: Any) -> None:
+def test_reading_a_page_of_jobs_stops_after_one_megabyte(mq: EchoMQ, queue: str, send: Any) -> None:
     from echomq.protocol.views import job_walk
 
     mq.enqueue_many(send.s("x" * 600_000) for _ in range(3))
@@ -150,7 +150,7 @@ def test_failures_are_grouped_by_name_and_first_line(mq: EchoMQ, queue: str, sen
     assert [each.at_least for each in mq.inspect.failures(scan=2)] == [True]
 
 
-def test_why_explains_what_a_job_or_queue_is_waiting_for(mq: EchoMQ, queue: str, send: Any) -> None:
+def test_why_field_explains_what_a_job_or_queue_is_waiting_for(mq: EchoMQ, queue: str, send: Any) -> None:
     handle = mq.queue(queue)
     assert handle.info().why is None
     later = send.at(datetime(2080, 1, 1, tzinfo=UTC)).enqueue()

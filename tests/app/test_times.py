@@ -51,7 +51,7 @@ def test_a_naive_datetime_is_refused_with_its_value_and_the_remedy() -> None:
 
 
 @pytest.mark.parametrize("wrong", ["tomorrow", 5, timedelta(hours=1), None])
-def test_at_takes_a_datetime_and_nothing_else(wrong) -> None:
+def test_at_method_accepts_only_a_datetime(wrong) -> None:
     with pytest.raises(InvalidInputError, match="at takes an aware datetime, not"):
         work.at(wrong)
 
@@ -117,7 +117,7 @@ def test_duration_keyword_accepts_a_fraction() -> None:
     assert span_ms("after", None, {"minutes": Fraction(1, 2)}) == 30_000
 
 
-def test_backoff_accepts_seconds_and_extend_or_advance_by_zero_is_a_no_op(server) -> None:
+def test_backoff_and_deadline_extension_and_clock_advance_accept_plain_seconds(server) -> None:
     mq = EchoMQ()
 
     @mq.job(name="extends", backoff=5, timeout=600)

@@ -9,7 +9,7 @@ from support.servers import Server
 
 
 @pytest.mark.slow
-def test_around_example_runs_middleware_callbacks_and_shutdown(server: Server) -> None:
+def test_example_runs_its_middleware_callbacks_and_shutdown_hook(server: Server) -> None:
     run(server, "examples/around.py")
     out = run(server, "-m", "echomq.cli", "worker", "examples.around:mq", "--burst", "--concurrency", "1").splitlines()
     assert out[:2] == ["order begins", "order begins"]

@@ -139,9 +139,7 @@ async def test_answer_stream_resumes_after_a_page_reload_and_a_worker_kill(
         await shows(page, "Done.", f"You asked: {MARKUP}{REST}")
 
 
-async def test_behind_nginx_the_page_and_the_manuals_script_stream_and_recover_from_a_502(
-    browser_runner, start, tmp_path
-):
+async def test_example_page_and_documented_script_resume_streaming_after_an_nginx_502(browser_runner, start, tmp_path):
     (words := tmp_path / "words").write_text("." * 2)
     start("-c", HALTING_WORKER, str(words))
     port = free_port()

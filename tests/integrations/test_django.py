@@ -199,7 +199,7 @@ for tasks in json.loads(sys.argv[1]):
 
 
 @pytest.mark.slow
-def test_max_attempts_option_applies_to_tasks_and_results_decode_codec_arguments() -> None:
+def test_max_attempts_codec_and_prefix_settings_apply_to_tasks() -> None:
     settings = """
 class Reversed:
     name = "reversed"

@@ -216,7 +216,9 @@ def test_apps_sharing_the_middleware_each_report_their_own_server_address(
     assert addresses == [str(server.socket_path), "127.0.0.1"]
 
 
-def test_parent_false_links_the_process_span_instead_of_nesting_it(server: Server, queue: str, seen: Seen) -> None:
+def test_job_span_is_linked_instead_of_nested_when_the_parent_option_is_false(
+    server: Server, queue: str, seen: Seen
+) -> None:
     with EchoMQ(server.url, default_queue=queue, middleware=[OpenTelemetry(parent=False, **seen.providers)]) as mq:
         mq.job(name="work")(lambda: None).enqueue()
         with seen.span("around the worker"):

@@ -207,7 +207,7 @@ def event_of(events: Events, name: str) -> dict[str, Any]:
     return event
 
 
-def test_each_dead_job_is_reported_once_but_no_retry_snooze_cancel_or_parent(events: Events) -> None:
+def test_dead_jobs_are_reported_once_while_retries_cancellations_and_parents_are_not(events: Events) -> None:
     assert Counter(map(name_of, events)) == dict.fromkeys([*RAISED, *DECIDED_BY_THE_WORKER, "logs"], 1) | {None: 2}
 
 

@@ -433,7 +433,7 @@ def test_tenant_schema_map_applies_to_once_keys_but_not_to_outbox_rows(
     assert warned(caplog)
 
 
-def test_outbox_table_only_in_the_tenant_schema_sends_with_a_warning(
+def test_job_is_sent_with_a_warning_if_only_the_tenant_schema_has_the_outbox_table(
     tenants: Shop, caplog: pytest.LogCaptureFixture
 ) -> None:
     metadata.create_all(tenants.engine.execution_options(**in_schema("acme")))
@@ -582,7 +582,7 @@ def test_testing_mode_sends_outbox_jobs_only_to_the_test_queues(lite: Shop, serv
 # Once
 
 
-def test_once_returns_false_for_a_committed_key_until_it_is_forgotten(shop: Shop) -> None:
+def test_outbox_once_returns_false_for_a_committed_key_until_it_is_forgotten(shop: Shop) -> None:
     key = "paid:'ü' %s :a " + "😀" * 185
     with Session(shop.engine) as session:
         assert shop.outbox.once(session, key)
@@ -597,7 +597,9 @@ def test_once_returns_false_for_a_committed_key_until_it_is_forgotten(shop: Shop
 
 
 @pytest.mark.parametrize("commits", [True, False])
-def test_concurrent_once_waits_for_the_first_transaction(mq: EchoMQ, postgres: Database, commits: bool) -> None:
+def test_outbox_once_waits_for_a_concurrent_transaction_with_the_same_key(
+    mq: EchoMQ, postgres: Database, commits: bool
+) -> None:
     with opened(mq, postgres.url, pool_size=2) as shop, ThreadPoolExecutor() as threads:  # noqa: SIM117
         with Session(shop.engine) as second, Session(shop.engine) as first:
             assert shop.outbox.once(first, "paid")
@@ -622,7 +624,7 @@ def test_create_tables_is_safe_to_call_concurrently(mq: EchoMQ, url: str) -> Non
 
 
 @pytest.mark.slow
-def test_outbox_import_names_missing_sqlalchemy_and_loads_no_runtime() -> None:
+def test_import_without_sqlalchemy_says_what_to_install_and_loads_no_runtime() -> None:
     program = """
 import sys
 sys.modules["sqlalchemy"] = None

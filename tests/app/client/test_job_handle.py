@@ -234,7 +234,7 @@ async def test_removed_or_unknown_job_raises_no_result_error(mq: EchoMQ, queue: 
             await asyncio.to_thread(gone.get)
 
 
-async def test_job_handle_decodes_the_result_type_and_app_handle_returns_plain_json(
+async def test_handle_from_the_job_function_decodes_the_result_but_mq_handle_returns_json(
     mq: EchoMQ, queue: str, working
 ) -> None:
     job = returning(mq, Order, ORDER)

@@ -175,7 +175,7 @@ async def test_job_that_raises_cancelled_is_dead_with_its_reason(
     await mq.aclose()
 
 
-def test_cancelled_rejects_a_non_string_reason() -> None:
+def test_cancelled_exception_rejects_a_non_string_reason() -> None:
     reason: Any = 5
     with pytest.raises(InvalidInputError, match="the reason of Cancelled must be str, not int: 5"):
         Cancelled(reason)

@@ -65,7 +65,7 @@ async def test_progress_and_completion_are_reported_with_events_disabled(
 
 
 @FACES
-async def test_events_enabled_reports_each_transition_and_one_completion(server: Server, queue: str, follow) -> None:
+async def test_each_state_change_is_reported_once_when_events_are_enabled(server: Server, queue: str, follow) -> None:
     from echomq import Worker
 
     with EchoMQ(server.url, default_queue=queue, events=True) as mq:

@@ -55,7 +55,7 @@ def test_lane_by_reads_a_positional_keyword_or_default_argument(sync) -> None:
     assert [sync.s(1, "a").options.lane, sync.s(shop="b").options.lane, sync.s().options.lane] == ["a", "b", "default"]
 
 
-def test_lane_by_ignores_a_kwarg_named_like_its_positional_only_parameter(mq: EchoMQ) -> None:
+def test_lane_by_reads_the_positional_only_argument_not_a_kwarg_of_the_same_name(mq: EchoMQ) -> None:
     @mq.job(name="update", lane_by="shop")
     def update(shop: str, /, **fields: str) -> None: ...
 
@@ -233,7 +233,7 @@ def test_a_callback_cannot_have_lane_by(mq: EchoMQ, server: Server, caplog: pyte
         burst(mq)
 
 
-def test_why_reports_an_exhausted_rate_or_a_pause_and_its_end_time(mq: EchoMQ, queue: str) -> None:
+def test_why_field_reports_until_when_a_lane_is_rate_limited_or_paused(mq: EchoMQ, queue: str) -> None:
     locate = mq.job(name="locate", lane="geo", lane_rate="1/1h")(lambda: None)
     _, waits = locate.enqueue(), locate.enqueue()
     opens = datetime.fromtimestamp((mq.run(jobs.claim_many(queue, 2)).now_ms + 3_600_001) / 1_000, UTC)
@@ -293,7 +293,7 @@ def test_job_that_pauses_its_lane_and_snoozes_runs_first_after_the_pause(
         assert (ran[2:], mq.inspect.lanes()) == ([("a", 1), ("a", 2)], [])
 
 
-def test_eager_mode_ignores_lane_limits_but_pause_lane_requires_a_lane(mq: EchoMQ) -> None:
+def test_eager_mode_ignores_lane_rate_and_pause_but_rejects_pause_lane_outside_a_lane(mq: EchoMQ) -> None:
     def pull() -> None:
         current_job().pause_lane(hours=1)
 

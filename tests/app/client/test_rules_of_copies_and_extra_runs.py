@@ -29,7 +29,7 @@ def test_send_again_restores_the_lane_limit_without_the_job_definition(mq: EchoM
 
 @pytest.mark.parametrize("overlap", ["skip", "wait", "cancel"])
 @pytest.mark.parametrize("unfinished", range(3))
-def test_overlap_policy_sees_any_unfinished_run_now_job(
+def test_overlap_policy_applies_to_any_unfinished_job_started_by_run_now(
     mq: EchoMQ, server: Server, overlap: str, unfinished: int
 ) -> None:
     with mq.testing(server.url):

@@ -92,7 +92,7 @@ def test_lane_name_may_contain_unicode_and_punctuation(mq: EchoMQ, server: Serve
         assert (job.state(), job.duplicate) == (State.PENDING, False)
 
 
-def test_options_combine_with_at_and_after_in_any_order(mq: EchoMQ, queue: str, send) -> None:
+def test_options_method_chains_with_the_at_and_after_methods_in_any_order(mq: EchoMQ, queue: str, send) -> None:
     group = lanes.lane_id("acme").encode()
     when = datetime(2040, 1, 1, tzinfo=UTC)
     for bound in (
@@ -248,7 +248,7 @@ def test_options_are_keyword_only(send) -> None:
         send.options("acme")
 
 
-def test_second_at_or_after_is_rejected(send) -> None:
+def test_setting_the_due_time_twice_is_rejected(send) -> None:
     when = datetime(2040, 1, 1, tzinfo=UTC)
     timed: list[TimedJob[Any, Any]] = [send.at(when), send.after(hours=1), send.options(lane="a").at(when).options()]
     for bound in timed:
@@ -257,7 +257,7 @@ def test_second_at_or_after_is_rejected(send) -> None:
                 getattr(bound, again)(when)
 
 
-def test_unknown_job_argument_raises_type_error_after_options(mq: EchoMQ, queue: str, send) -> None:
+def test_enqueue_with_options_raises_type_error_for_an_unknown_job_argument(mq: EchoMQ, queue: str, send) -> None:
     with pytest.raises(TypeError):
         send.options(lane="acme").enqueue(nothing=1)
     assert ahead(mq, queue) == (0, 0)

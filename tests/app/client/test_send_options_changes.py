@@ -61,7 +61,7 @@ def test_replace_keeps_the_newest_arguments_and_the_earliest_due_time(s: Scene) 
 
 
 @pytest.mark.parametrize("end", ["complete", "die", "remove"])
-def test_replace_during_a_run_queues_one_follower_however_the_run_ends(s: Scene, end: str) -> None:
+def test_replacing_sends_during_a_run_create_one_follower_that_runs_after_any_outcome(s: Scene, end: str) -> None:
     s.newest.enqueue(1)
     running = s.claim()
     second, third = s.newest.enqueue(2), s.newest.enqueue(3)

@@ -18,7 +18,7 @@ def names(kind: Any) -> set[str]:
     return {each.name for each in fields(kind)}
 
 
-def test_keywords_fields_and_cli_flags_match_the_options_table() -> None:
+def test_options_table_matches_the_typed_dicts_option_classes_and_cli_flags() -> None:
     assert SendOptionsDict.__annotations__.keys() == BY_KEYWORD.keys()
     assert names(SendOptions) - {"before_hooks"} == {each.name for each in OPTIONS}
     on_jobs = {keyword for keyword, each in BY_KEYWORD.items() if each.uses & (Use.JOB | Use.CODE)}

@@ -68,7 +68,7 @@ def test_eager_enqueue_many_marks_a_throttled_call_as_duplicate() -> None:
     assert (first.duplicate, second.duplicate, second.id) == (False, True, first.id)
 
 
-def test_sending_a_payload_replaces_its_existing_expiry(mq: EchoMQ) -> None:
+def test_sending_a_payload_that_already_has_an_expiry_overwrites_that_expiry(mq: EchoMQ) -> None:
     call = echo_of(mq).options(expires=3_600).s("a")
     job = call.job.handle(mq.admit("echo", call.queue, call.options.with_expiry(call.encoded, 0), call.options).id)
     assert mq.connection().execute("HGET", f"emq:{{{job.queue}}}:job:{job.id}", "payload").count(b"expires_ms") == 1

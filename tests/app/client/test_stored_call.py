@@ -72,7 +72,7 @@ def test_each_send_option_round_trips_or_is_rejected(mq: EchoMQ, queue: str, mai
             stored(each.s())
 
 
-def test_stored_call_keeps_its_lane_by_lane_and_limits(mq: EchoMQ) -> None:
+def test_stored_call_keeps_the_lane_derived_from_its_argument_and_the_lane_limits(mq: EchoMQ) -> None:
     @mq.job(name="sync", lane="crm", lane_by="shop", lane_limit=2, lane_rate="10/1s")
     def sync(shop: str) -> None: ...
 
@@ -100,7 +100,7 @@ def test_stored_call_of_a_zero_ttl_or_remote_job_keeps_its_result_for_an_hour(mq
 
 
 @pytest.mark.parametrize("waited_hours", [0, 1, 3, 6])
-def test_after_and_expires_count_from_when_the_call_was_stored(
+def test_delay_and_expiry_count_from_when_the_call_was_stored(
     mq: EchoMQ, server: Server, mail, waited_hours: int
 ) -> None:
     with server.client() as client:

@@ -120,7 +120,7 @@ async def test_a_pushed_item_needs_no_read_of_the_stored_list(stream, no_timers,
     assert await take(items, 2) == ["a", "b"]
 
 
-async def test_nothing_is_published_without_a_subscriber_or_after_a_gap(stream, no_timers):
+async def test_item_is_not_pushed_if_nobody_subscribes_or_an_earlier_item_was_not_stored(stream, no_timers):
     assert await stream.write() == (0, False)
     items = await stream.subscribed(aiter(stream.job.stream()))
     assert await stream.write("a") == (2, True)

@@ -108,9 +108,7 @@ async def test_partial_batch_starts_after_its_wait_time(mq: EchoMQ, working) -> 
 
 
 @KINDS
-async def test_worker_claims_one_batch_beyond_running_calls_without_using_slots(
-    mq: EchoMQ, working, queue, kind
-) -> None:
+async def test_worker_claims_one_batch_ahead_and_batch_calls_take_no_slots(mq: EchoMQ, working, queue, kind) -> None:
     double, ping = Doubler(mq, kind, size=4, calls=2), mq.job(name="ping", queue=f"{queue}-other")(lambda: "pong")
     double.go.clear()
     sent = await double.asend(range(16))
@@ -155,7 +153,7 @@ async def test_jobs_share_a_call_if_their_other_arguments_are_equal(server: Serv
 
 
 @pytest.mark.parametrize("size", [5, 60], ids=["a turn in one claim", "a turn in several claims"])
-def test_lane_by_backlog_in_many_lanes_yields_full_single_lane_batches(mq: EchoMQ, unhurried, size: int) -> None:
+def test_backlog_across_many_lanes_is_run_in_full_batches_of_one_lane_each(mq: EchoMQ, unhurried, size: int) -> None:
     double = Doubler(mq, size=size, lane_by="tag")
     mq.enqueue_many(double.job.s(lane, lane) for _ in range(2 * size) for lane in range(6))
     burst(mq)
@@ -216,7 +214,7 @@ def test_snooze_and_retry_apply_to_the_whole_batch_without_halving(
 
 
 @pytest.mark.slow
-def test_outage_cuts_halving_short_but_last_attempt_job_is_still_called_alone(mq: EchoMQ, unhurried) -> None:
+def test_halving_stops_early_if_all_calls_fail_but_a_job_on_its_last_attempt_runs_alone(mq: EchoMQ, unhurried) -> None:
     double = Doubler(mq, size=64, backoff=HOUR)
     double.trouble = ConnectionError("away")
     sent, (last,) = double.send(range(63)), double.send([63], max_attempts=1)
@@ -317,7 +315,7 @@ def test_halving_logs_each_error_class_once_even_if_the_halves_succeed(mq, queue
 
 
 @pytest.mark.parametrize("items", [[-1] * 64, [-1, -1, -1, 1] * 16], ids=["all die", "three in four die"])
-def test_halving_calls_will_retry_at_most_once_per_job(mq, unhurried, monkeypatch, items) -> None:
+def test_will_retry_method_is_called_at_most_once_per_job_during_halving(mq, unhurried, monkeypatch, items) -> None:
     asked, will_retry = [], JobContext.will_retry
     monkeypatch.setattr(JobContext, "will_retry", lambda job, error: asked.append(job.id) or will_retry(job, error))
     sent = Doubler(mq, "async", size=64, max_attempts=1).send(items)
@@ -490,7 +488,7 @@ async def test_call_returning_after_its_timeout_rolls_back_its_dependency(
 
 
 @pytest.mark.parametrize(("limit", "expected"), [(2, [8, 4, 1]), (4, [8, 4, 2, 1])])
-async def test_halving_stops_at_max_timed_out_calls_but_still_settles_one_job(
+async def test_halving_stops_after_too_many_timeouts_and_fails_only_one_job(
     mq, queue, working, time_is_up, monkeypatch, limit, expected
 ):
     monkeypatch.setattr(batches, "MAX_TIMED_OUT", limit)
@@ -661,7 +659,7 @@ async def test_max_jobs_counts_batch_items_not_calls(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("batch_is_first", [True, False])
-async def test_strict_order_holds_back_the_later_queue_with_a_batch_queue(
+async def test_strict_queue_order_applies_between_a_batch_queue_and_an_ordinary_queue(
     mq: EchoMQ, working, queue: str, batch_is_first
 ) -> None:
     double, queues = Doubler(mq, size=2), [queue, f"{queue}-other"]

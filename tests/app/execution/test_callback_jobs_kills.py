@@ -77,7 +77,7 @@ async def test_callback_is_enqueued_once_when_the_settle_call_or_its_reply_is_lo
         assert await conn.run(callbacks.owed_callbacks(queue)) == ()
 
 
-async def test_concurrent_admit_owed_calls_enqueue_each_callback_once(server: Server, queue: str) -> None:
+async def test_two_clients_admitting_owed_callbacks_concurrently_enqueue_each_once(server: Server, queue: str) -> None:
     async with aconnect(server.url) as one, aconnect(server.url) as two:
         for _ in range(250):
             await one.run(jobs.enqueue(queue, mint(), ASKS))

@@ -74,7 +74,9 @@ def test_remote_callback_is_enqueued_in_its_own_queue_and_lane(mq: EchoMQ, queue
 
 
 @pytest.mark.parametrize("death", ["cancelled", "expired", "child", "unknown"])
-def test_worker_on_dead_runs_for_jobs_from_a_sender_without_on_dead(server: Server, queue: str, death: str) -> None:
+def test_workers_default_on_dead_callback_runs_even_if_the_sender_declares_none(
+    server: Server, queue: str, death: str
+) -> None:
     heard = list[Failure]()
     with EchoMQ(server.url, default_queue=queue) as web, EchoMQ(server.url, default_queue=queue, on_dead="alert") as mq:
 

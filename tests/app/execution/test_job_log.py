@@ -73,7 +73,7 @@ def test_each_outcome_logs_one_line_with_level_and_job_fields(
     assert [record for record in lines.records if job.id in record.getMessage()] == [line]
 
 
-def test_sleeping_job_logs_outcome_waits_with_the_sleep_name(mq: EchoMQ, lines) -> None:
+def test_sleeping_job_is_logged_as_waiting_with_the_name_of_its_sleep(mq: EchoMQ, lines) -> None:
     mq.job(name="work")(lambda: current_job().sleep("trial period", days=3)).enqueue()
     burst(mq)
     (line,) = told(lines)

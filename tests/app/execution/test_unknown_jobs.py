@@ -211,7 +211,7 @@ def test_unknown_jobs_tracker_evicts_its_oldest_entries() -> None:
     assert patient.wait_ms("JOB0", 1) == 1_000
 
 
-def test_nearest_suggests_close_names_or_else_lists_all() -> None:
+def test_name_suggestion_lists_close_matches_or_else_all_names() -> None:
     assert nearest("sned", ["send", "count"]) == "'send'"
     assert nearest("zzz", ["b", "a"]) == "'a', 'b'"
     assert nearest("zzz", []) == "none at all"

@@ -123,7 +123,9 @@ def test_completed_list_expires_with_its_last_job_and_prunes_expired_entries(
             assert HOUR_MS < raw.execute("PTTL", key) <= 2 * HOUR_MS
 
 
-def test_keep_completed_drops_entries_closest_to_expiry_but_keeps_results(mq: EchoMQ, queue: str, ship: Any) -> None:
+def test_keep_completed_limit_unlists_the_job_closest_to_expiry_without_deleting_it(
+    mq: EchoMQ, queue: str, ship: Any
+) -> None:
     mq.queue(queue).set(keep_completed=2)
     ids = [finish(mq, ship.enqueue(), hours * HOUR_MS) for hours in (3, 1, 2)]
     assert (set(listed(mq)), mq.queue(queue).info().keep_completed) == ({ids[0], ids[2]}, 2)
@@ -202,7 +204,7 @@ def test_send_again_copies_the_call_without_own_id_or_expiry(mq: EchoMQ) -> None
     assert (copy.info().result, len(listed(mq))) == (10**30, 2)
 
 
-def test_send_again_copies_exactly_the_options_marked_use_copy() -> None:
+def test_fields_copied_by_send_again_match_the_options_table() -> None:
     marked = {each.name for each in OPTIONS if each.place is Place.ENVELOPE and Use.COPY in each.uses}
     assert COPIED - {"v", "job", "args", "kwargs", "unset", "codec", "body"} == marked
 

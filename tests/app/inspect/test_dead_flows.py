@@ -81,7 +81,7 @@ def test_retrying_a_group_member_also_retries_the_previous_step_and_siblings(ste
     assert steps.work() == ["one", "step", "two"]
 
 
-def test_may_fail_child_and_its_parent_are_retried_independently(steps: Steps) -> None:
+def test_child_marked_may_fail_is_retried_independently_of_its_parent(steps: Steps) -> None:
     top, optional, needed = flow(steps.near.s("top"), [may_fail(steps.near.s("a")), steps.near.s("b")]).enqueue()
     steps.work("a", "b")
     assert (optional.retry(), top.state()) == (True, State.DEAD)
@@ -139,7 +139,7 @@ def test_retry_does_not_revive_flow_jobs_outside_the_app_prefix(server: Server, 
 
 @pytest.mark.parametrize("end", ["cancel", "remove"])
 @pytest.mark.parametrize("which", [0, 1], ids=["parent", "child"])
-def test_parent_leaves_awaiting_children_count_after_cancel_or_remove(
+def test_cancelled_or_removed_flow_is_no_longer_counted_as_awaiting_children(
     end: str, which: int, mq: EchoMQ, steps: Steps
 ) -> None:
     jobs = list(flow(steps.near.s("top"), [steps.near.s("child")]).enqueue())

@@ -59,7 +59,7 @@ def test_inspect_flow_returns_all_jobs_of_a_completed_flow(jobs):
     assert [jobs.levels(each) for each in sent] == [[["completed"], ["completed"] * 2, ["completed"]]] * 4
 
 
-def test_with_keep_info_flow_is_found_after_the_parent_records_are_deleted(server, queue):
+def test_keep_info_option_lets_a_flow_be_found_after_its_parent_records_are_deleted(server, queue):
     with EchoMQ(server.url, default_queue=queue, keep_info=True) as mq:
         jobs = Jobs(mq)
         sent = jobs.etl(*range(150)).enqueue()

@@ -20,7 +20,7 @@ from support.resuming_order import ENTRIES, REVIEW, waiting_order
         ("gather", r"it waits for the children of ship", False),
     ],
 )
-def test_info_why_describes_the_sleep_signal_or_gather_being_awaited(
+def test_why_field_describes_the_sleep_signal_or_gather_being_awaited(
     mq: EchoMQ, wait: str, why: str, has_due: bool
 ) -> None:
     job = waiting_order(mq, wait)

@@ -41,7 +41,7 @@ def test_last_runs_survive_pausing_and_redefining_the_schedule(mq, queue):
 
 
 @pytest.mark.parametrize("options", [{}, {"max_runs": 10_000}])
-async def test_last_runs_lists_five_fired_runs_newest_first(mq, options):
+async def test_last_runs_method_returns_the_latest_five_runs_newest_first(mq, options):
     job = mq.job(name="report", keep_info=True)(report)
     await job.every(milliseconds=20, name="often", **options).aregister("asia")
     worker, schedule = Worker(mq), mq.schedule("often")

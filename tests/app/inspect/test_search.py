@@ -72,7 +72,7 @@ def wrapped() -> None:
 
 
 @pytest.mark.parametrize("fails", [lambda: post(timeout=5), wrapped])
-def test_messages_extracts_exception_types_and_messages_from_a_traceback(fails: Any) -> None:
+def test_only_exception_types_and_messages_are_extracted_from_a_traceback(fails: Any) -> None:
     with pytest.raises((ValueError, ExceptionGroup)) as caught:
         fails()
     text = failure_text(caught.value)
@@ -119,7 +119,7 @@ def test_since_and_until_use_finish_time_or_else_send_time(mq: EchoMQ, server: S
         ("2027-01-04T09:00Z", "now", ["01-04 09:00:00", "01-05 07:00:00"]),
     ],
 )
-def test_typed_range_resolves_relative_times_into_the_past(since: str, until: str, ends: list[str]) -> None:
+def test_relative_times_in_a_search_range_are_resolved_into_the_past(since: str, until: str, ends: list[str]) -> None:
     now = datetime(2027, 1, 5, 8, tzinfo=ZoneInfo("Europe/Berlin"))
     times = typed_range(since, until, now)
     assert [utc_text(end and end.at(int(now.timestamp()) * 1_000))[5:-4] for end in (times.since, times.until)] == ends
@@ -158,7 +158,7 @@ def test_errors_with_different_types_or_words_are_not_grouped() -> None:
     assert len(set(map(pattern_of, lines))) == len(lines)
 
 
-def test_failures_groups_similar_errors_and_lists_failed_parents_last(mq: EchoMQ) -> None:
+def test_failure_summary_groups_similar_errors_and_lists_failed_parents_last(mq: EchoMQ) -> None:
     @mq.job(name="charge", max_attempts=1)
     def charge(order: int) -> None:
         raise TimeoutError(f"gateway timed out for order {order}")
@@ -190,7 +190,7 @@ def test_failures_groups_similar_errors_and_lists_failed_parents_last(mq: EchoMQ
         ("*", False),
     ],
 )
-def test_star_is_a_wildcard_only_when_the_text_is_a_whole_group_line(text: str, *, fits: bool) -> None:
+def test_star_is_a_wildcard_only_if_the_query_equals_a_failure_groups_error_line(text: str, *, fits: bool) -> None:
     assert says("KeyError: order 17 of shop 3\nmore", text, match_case=False) is fits
     assert says("KeyError: no order * here", text, match_case=True) is (text in ("order *", "*"))
 

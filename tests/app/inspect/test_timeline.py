@@ -275,7 +275,7 @@ def test_a_timeout_names_the_step_that_hung(mq, may_time_out, is_async):
     assert job.info().cause.startswith("failed in step hang: TimeoutError")
 
 
-def test_history_records_queue_wait_for_a_job_that_then_sleeps(mq, queue):
+def test_history_includes_the_time_in_queue_of_a_job_that_goes_to_sleep(mq, queue):
     mq.job(name="nap")(lambda: current_job().sleep("nap", days=1)).enqueue()
     burst(mq)
     (history,) = mq.inspect.history(queue)

@@ -17,7 +17,7 @@ def mq(server, queue):
         yield mq
 
 
-def test_waits_for_filter_selects_jobs_by_wait_kind_or_full_name(mq):
+def test_jobs_can_be_filtered_by_the_kind_or_name_of_their_wait(mq):
     unpaid, nap, long_nap, packing, _ = orders(mq, "signal", "nap:1", "nap:17", "gather", "retry")
 
     def found(**what):
@@ -65,7 +65,7 @@ def test_waits_are_counted_up_to_the_scan_limit(mq, queue):
     assert mq.inspect.waits(queue, scan=1) == [WaitInfo(queue, "order", "sleep:nap", 1, at_least=True)]
 
 
-def test_defined_signal_returns_none_while_two_types_share_the_name():
+def test_signal_lookup_by_name_returns_none_while_the_name_has_two_types():
     first, equal = Signal("only here", int), Signal("only here", int)
     del first
     assert defined_signal("only here") is equal

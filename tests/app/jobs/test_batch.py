@@ -87,7 +87,7 @@ def test_batch_functions_and_ordinary_jobs_cannot_share_a_queue(mq: EchoMQ) -> N
         mq.batch(queue="plain", size=5)(awaited)
 
 
-def test_batch_job_rejects_a_list_argument_child_results_and_schedules(mq: EchoMQ, queue: str) -> None:
+def test_batch_job_cannot_take_a_list_or_child_results_or_have_a_schedule(mq: EchoMQ, queue: str) -> None:
     store = mq.batch(queue=queue, size=5)(rows)
     with pytest.raises(SerializationError, match="does not fit its annotation"):
         store.enqueue([Row(1)])
@@ -161,9 +161,7 @@ def test_returning_no_results_for_one_item_fails_the_job(mq: EchoMQ, queue: str)
         (lambda: current_jobs()[0].extend(5), "extend()"),
     ],
 )
-def test_current_job_steps_waits_and_extend_raise_in_a_batch_function(
-    mq: EchoMQ, queue: str, does: Any, words: str, mode: str
-) -> None:
+def test_single_job_apis_raise_in_a_batch_function(mq: EchoMQ, queue: str, does: Any, words: str, mode: str) -> None:
     tries = mq.batch(name="tries", queue=queue, size=5, max_attempts=1)(lambda items: does())
     if mode == "eager":
         with mq.eager():

@@ -53,7 +53,7 @@ def fails_to_alert(failure: Failure) -> None:
     raise Discard(failure.name)
 
 
-def test_default_on_dead_named_by_another_import_path_skips_itself(server: Server) -> None:
+def test_default_on_dead_callback_does_not_trigger_itself_under_another_import_path(server: Server) -> None:
     mq = EchoMQ(on_dead=f"{'.'.join(Path(__file__).with_suffix('').parts[-4:])}.fails_to_alert")
     alert = mq.job(fails_to_alert)
     assert alert.defaults.callbacks.on_dead is None

@@ -46,7 +46,7 @@ def test_default_retry_delays_have_jitter() -> None:
         ({"backoff": Fixed(5)}, {"max_attempts": 4}, [5, 5, 5]),
     ],
 )
-def test_setting_only_backoff_or_max_attempts_implies_three_attempts_or_one_second(
+def test_backoff_alone_implies_three_attempts_and_max_attempts_alone_a_one_second_backoff(
     of_job: dict[str, Any], of_send: dict[str, Any], expected: list[int]
 ) -> None:
     assert delays(of_job, of_send) == expected

@@ -75,7 +75,7 @@ def test_blocking_enqueue_returns_handles_for_parent_and_children(mq) -> None:
     assert [job.name for job in sent] == ["bind", "page"]
 
 
-async def test_sync_jobs_receive_results_and_previous(mq, working) -> None:
+async def test_sync_jobs_receive_child_results_in_chords_and_chains(mq, working) -> None:
     @mq.job(name="double")
     def double(value: int) -> int:
         return 2 * value

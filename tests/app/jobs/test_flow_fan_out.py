@@ -65,7 +65,7 @@ def test_a_chain_fans_out_and_in_again(mq: EchoMQ, queue: str, shop: Any) -> Non
     assert (sent.get(10), shop.runs) == ([11, 21, 31], {1: 1, 10: 1, 20: 1, 30: 1})
 
 
-async def test_a_chain_that_ends_with_a_group_gives_a_handle_for_each(mq: EchoMQ, shop: Any, working: Any) -> None:
+async def test_chain_that_ends_with_a_group_returns_one_handle_per_member(mq: EchoMQ, shop: Any, working: Any) -> None:
     handles = await chain(shop.add.s(0, 1), shop.far.s(previous(), 2), three(shop)).aenqueue()
     async with working():
         assert [await job.result(30) for job in handles] == [13, 23, 33]
@@ -90,7 +90,7 @@ def test_dead_step_kills_all_later_steps_and_retrying_them_completes_the_chain(m
     assert sent.get(10) == 3 * 63 + 60
 
 
-def test_failed_may_fail_step_passes_none_to_every_group_member(mq: EchoMQ, shop: Any) -> None:
+def test_failed_step_marked_may_fail_passes_none_to_every_group_member(mq: EchoMQ, shop: Any) -> None:
     shop.broken.add(2)
     handles = chain(shop.add.s(0, 1), may_fail(shop.far.s(previous(), 2)), three(shop)).enqueue()
     burst(mq)

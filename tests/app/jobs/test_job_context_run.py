@@ -130,7 +130,7 @@ async def test_job_handed_back_at_shutdown_is_requeued_even_if_it_raises(mq: Ech
     assert (foresight.said, [await job.astate() for job in jobs]) == ([True] * 2, [State.PENDING] * 2)
 
 
-def test_current_job_exposes_worker_enqueued_and_due(mq: EchoMQ) -> None:
+def test_current_job_exposes_its_worker_id_enqueue_time_and_due_time(mq: EchoMQ) -> None:
     seen = []
 
     @mq.job(name="twice", max_attempts=2, backoff=0, keep_info=True)

@@ -48,7 +48,7 @@ async def test_aenqueue_stores_pending_and_scheduled_jobs(mq: EchoMQ, queue: str
     await mq.aclose()
 
 
-def test_at_and_after_never_schedule_a_job_early(mq: EchoMQ, server: Server, queue: str) -> None:
+def test_delayed_job_is_never_scheduled_earlier_than_requested(mq: EchoMQ, server: Server, queue: str) -> None:
     @mq.job
     def work() -> None: ...
 

@@ -275,7 +275,7 @@ def test_failed_step_in_a_job_process_is_named_in_the_job_info(server: Server) -
 
 
 @pytest.mark.slow
-def test_job_process_repeats_receive_and_runs_cleanup_steps_after_a_fatal_error(server: Server) -> None:
+def test_job_process_records_its_waits_and_a_cleanup_step_despite_a_fatal_error(server: Server) -> None:
     with in_processes.testing(server.url):
         job = doomed.enqueue()
         wait_until(lambda: in_processes.drain_blocking() and job.state() is State.DEAD)

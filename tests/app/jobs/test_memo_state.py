@@ -115,7 +115,7 @@ def test_sync_job_does_not_wait_for_steps_on_a_stopped_event_loop(mq: EchoMQ) ->
 
 @pytest.mark.usefixtures("patient_unwinding")
 @pytest.mark.parametrize("limit", ["timeout", "grace", "cancel"])
-async def test_timeout_grace_or_cancel_ends_the_wait_for_open_steps_and_cancels_them(
+async def test_open_steps_of_a_failed_run_are_cancelled_on_timeout_shutdown_or_cancel(
     mq, working, caplog, monkeypatch, limit
 ) -> None:
     began, ended, limits = asyncio.Event(), list[State](), list[timeouts.Limit]()
@@ -200,7 +200,7 @@ DEATHS = {
 
 
 @pytest.mark.parametrize("cause", DEATHS)
-def test_fatal_error_raises_discard_and_steps_in_except_and_finally_still_run(
+def test_cleanup_steps_still_run_after_a_fatal_error_raises_the_discard_exception(
     server: Server, queue, monkeypatch, cause
 ) -> None:
     monkeypatch.setattr(memo, "MAX_MEMO_NAMES", 8)

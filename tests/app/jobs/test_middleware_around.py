@@ -55,7 +55,7 @@ def place() -> tuple[int, object]:
 
 
 @kinds
-def test_around_encloses_its_before_and_after_hooks_and_inner_middleware(mq: EchoMQ, kind: str) -> None:
+def test_around_hook_encloses_its_before_and_after_hooks_and_inner_middleware(mq: EchoMQ, kind: str) -> None:
     trace: list[str] = []
 
     class Layer:
@@ -88,7 +88,9 @@ def test_around_encloses_its_before_and_after_hooks_and_inner_middleware(mq: Ech
 
 @kinds
 @hooks
-def test_context_variable_set_in_around_reaches_the_job_and_can_be_reset(mq: EchoMQ, kind: str, hook: str) -> None:
+def test_context_variable_set_in_an_around_hook_reaches_the_job_and_can_be_reset(
+    mq: EchoMQ, kind: str, hook: str
+) -> None:
     places, seen = [], []
 
     @contextmanager
@@ -110,7 +112,7 @@ def test_context_variable_set_in_around_reaches_the_job_and_can_be_reset(mq: Ech
 
 @kinds
 @hooks
-def test_around_sees_the_jobs_error_but_cannot_swallow_it(mq: EchoMQ, kind: str, hook: str) -> None:
+def test_around_hook_sees_the_jobs_error_but_cannot_swallow_it(mq: EchoMQ, kind: str, hook: str) -> None:
     seen = []
 
     @contextmanager
@@ -131,7 +133,7 @@ def test_around_sees_the_jobs_error_but_cannot_swallow_it(mq: EchoMQ, kind: str,
 @kinds
 @hooks
 @pytest.mark.parametrize("when", ["entering", "leaving"])
-def test_exception_in_around_fails_the_job(mq: EchoMQ, kind: str, hook: str, when: str) -> None:
+def test_exception_in_an_around_hook_fails_the_job(mq: EchoMQ, kind: str, hook: str, when: str) -> None:
     seen = []
 
     @contextmanager
@@ -154,7 +156,7 @@ def test_exception_in_around_fails_the_job(mq: EchoMQ, kind: str, hook: str, whe
 
 @kinds
 @hooks
-def test_around_can_replace_the_jobs_error(mq: EchoMQ, kind: str, hook: str) -> None:
+def test_around_hook_can_replace_the_jobs_error(mq: EchoMQ, kind: str, hook: str) -> None:
     @contextmanager
     def translating():
         try:
@@ -171,7 +173,7 @@ def test_around_can_replace_the_jobs_error(mq: EchoMQ, kind: str, hook: str) -> 
 
 @hooks
 @pytest.mark.usefixtures("patient_unwinding")
-async def test_around_exits_after_a_timeout_or_a_cancel(mq: EchoMQ, working, may_time_out, hook: str) -> None:
+async def test_around_hook_exits_after_a_timeout_or_a_cancel(mq: EchoMQ, working, may_time_out, hook: str) -> None:
     seen: asyncio.Queue[object] = asyncio.Queue()
 
     class Watching:
@@ -199,7 +201,7 @@ async def test_around_exits_after_a_timeout_or_a_cancel(mq: EchoMQ, working, may
         assert await seen.get() is asyncio.CancelledError
 
 
-def test_async_around_sync_aaround_and_non_yielding_around_are_rejected(mq: EchoMQ) -> None:
+def test_around_hook_is_rejected_if_it_mixes_up_sync_and_async_or_does_not_yield(mq: EchoMQ) -> None:
     class Async:
         @asynccontextmanager
         async def around(self, job):

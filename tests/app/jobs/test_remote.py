@@ -72,7 +72,7 @@ def test_drain_leaves_a_remote_job_pending_for_assert_enqueued(mq: EchoMQ, serve
         mq.assert_enqueued(make.s(number=17))
 
 
-def test_remote_job_rejects_direct_calls_eager_mode_callback_use_and_bad_input(mq: EchoMQ) -> None:
+def test_remote_job_rejects_local_execution_and_invalid_input(mq: EchoMQ) -> None:
     by_name = mq.remote("reports.make", queue="reports")
     typed = by_name(stub)
     for job in by_name, typed:

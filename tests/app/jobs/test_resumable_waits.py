@@ -102,7 +102,7 @@ def test_failures_count_over_the_whole_job_and_each_run_has_a_fresh_timeout(mq: 
 
 @pytest.mark.parametrize("instead", [None, ValueError("in its place"), asyncio.CancelledError()])
 @pytest.mark.parametrize("is_async", [False, True])
-def test_job_that_swallows_suspended_still_waits_and_middleware_sees_suspended(mq, is_async, instead) -> None:
+def test_job_that_swallows_the_suspended_exception_is_still_suspended(mq, is_async, instead) -> None:
     seen = list[object]()
 
     class Watch(Middleware):
@@ -268,7 +268,7 @@ def test_a_signal_can_be_awaited_again_after_each_timeout(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("comes", [False, True])
-def test_repeated_receive_is_fatal_past_the_name_limit_or_after_the_signal_arrived(mq, monkeypatch, comes) -> None:
+def test_endless_receive_loop_makes_the_job_dead_whether_or_not_the_signal_arrives(mq, monkeypatch, comes) -> None:
     monkeypatch.setattr("echomq.app.jobs.memo.MAX_MEMO_NAMES", 3)
 
     @mq.job(name="work")

@@ -108,7 +108,7 @@ def test_retry_without_a_reason_records_the_original_exception(mq: EchoMQ) -> No
     assert row["last_error"].startswith("TooManyError: 429\n")
 
 
-def test_cancel_is_an_alias_of_cancelled(mq: EchoMQ) -> None:
+def test_cancel_exception_is_an_alias_of_the_cancelled_exception(mq: EchoMQ) -> None:
     assert Cancel is Cancelled
     state, row = once(mq, raising(Cancel("the order is gone")))
     assert (state, row["last_error"]) == (State.DEAD, "cancelled: the order is gone")
@@ -157,7 +157,7 @@ def test_retry_on_and_discard_on_select_which_exceptions_are_retried(mq: EchoMQ,
         assert row["failures"] == "1"
 
 
-def test_discard_on_timeout_error_applies_to_a_job_timeout(mq: EchoMQ) -> None:
+def test_timed_out_job_is_not_retried_if_discard_on_includes_timeout_error(mq: EchoMQ) -> None:
     @mq.job(name="work", timeout=timedelta(milliseconds=10), discard_on=TimeoutError)
     async def work() -> None:
         await asyncio.Event().wait()

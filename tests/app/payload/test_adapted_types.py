@@ -84,7 +84,7 @@ def echo_job(mq: EchoMQ, annotation: Any) -> Any:
         (Session | None, None),
     ],
 )
-def test_enums_subclasses_and_addresses_round_trip_as_argument_and_result(annotation: Any, value: object) -> None:
+def test_adapted_types_round_trip_as_argument_and_result(annotation: Any, value: object) -> None:
     mq = EchoMQ()
     echo = echo_job(mq, annotation)
     with mq.eager(raise_errors=True):

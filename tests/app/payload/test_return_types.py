@@ -120,6 +120,6 @@ def with_factory(value=Depends(with_text)): ...
 
 
 @pytest.mark.parametrize("function", [with_text, with_class, with_factory])
-def test_depends_inside_annotated_is_rejected_with_a_hint(function):
+def test_dependency_declared_with_typing_annotated_is_rejected_with_a_hint(function):
     with pytest.raises((TypeError, JobDefinitionError), match="write `model: T = Depends"):
         EchoMQ().job(function).s()

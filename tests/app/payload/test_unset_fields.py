@@ -212,7 +212,7 @@ def test_unset_model_fields_stay_unset_with_every_send_method(server, queue, cod
     assert sorted(seen, key=str) == sorted([*sent, {"name": "enqueue"}], key=str)
 
 
-def test_fields_set_separates_batches_and_survives_batch_splitting(mq):
+def test_unset_fields_affect_batch_grouping_and_stay_unset_after_halving(mq):
     calls = []
 
     @mq.batch(name="apply", queue=mq.default_queue, size=8)
@@ -232,7 +232,7 @@ def test_fields_set_separates_batches_and_survives_batch_splitting(mq):
     assert max(calls) == 2
 
 
-def test_resumed_gather_distinguishes_calls_by_their_fields_set():
+def test_resumed_gather_distinguishes_calls_that_differ_only_in_unset_fields():
     job = EchoMQ().job(update)
     calls = [fingerprint(job.s(Patch())), fingerprint(job.s(Patch(active=True)))]
     assert paired(calls, calls[::-1]) == [1, 0]

@@ -69,6 +69,6 @@ def test_missing_module_in_imports_stops_the_worker_from_starting() -> None:
 
 
 @pytest.mark.parametrize("wrong", ["shop.mail", ["shop/mail"], ["mail.py"], ["shop.*"], [pytest]])
-def test_imports_that_is_not_a_list_of_module_names_is_refused(wrong: Any) -> None:
+def test_imports_option_must_be_a_list_of_module_names(wrong: Any) -> None:
     with pytest.raises(InvalidInputError, match=r"must be a list of names|is not the name of a module"):
         EchoMQ("valkey://127.0.0.1", imports=wrong)

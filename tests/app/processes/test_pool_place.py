@@ -239,7 +239,7 @@ async def test_job_runs_in_another_process_when_one_process_fails_to_load(tasks,
         assert await waiting.result(120) == "0"
 
 
-async def test_failing_dependency_does_not_restart_a_process_with_another_loaded(tasks, events):
+async def test_failing_dependency_does_not_restart_a_process_that_has_loaded_another_one(tasks, events):
     async with serving(tasks, queues=None):
         await answer(tasks.predict)
         await tasks.other.aenqueue()

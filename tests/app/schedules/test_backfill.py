@@ -107,14 +107,14 @@ def test_interval_is_the_same_for_fired_caught_up_and_backfilled_runs(
 
 
 @pytest.mark.parametrize("options", [{}, {"overlap": "skip"}])
-def test_run_caught_up_on_a_timing_change_keeps_its_old_interval(scene: Scene, options: Any) -> None:
+def test_overdue_run_keeps_its_old_interval_when_the_schedules_timing_changes(scene: Scene, options: Any) -> None:
     first = scene.note.every(hours=1, name="n", first_in=HOUR, **options).register().next_run
     scene.mq.clock.advance(hours=2, minutes=10)
     assert scene.note.every(days=1, name="n", first_in=HOUR, **options).register().caught_up == 1
     assert scene.drained() == [(first, first + HOUR)]
 
 
-def test_after_end_interval_starts_at_the_previous_scheduled_time(scene: Scene) -> None:
+def test_with_the_after_end_option_an_interval_starts_at_the_previous_scheduled_time(scene: Scene) -> None:
     schedule = scene.note.every(hours=1, name="n", after_end=True)
     schedule.register()
     (first,) = scene.drained()
@@ -159,7 +159,7 @@ def test_unknown_time_zone_blocks_backfill_but_not_run_now(scene: Scene, server:
         schedule.backfill(*THREE_DAYS)
 
 
-def test_at_once_limits_concurrent_backfill_jobs_without_blocking_others(scene: Scene) -> None:
+def test_at_once_option_limits_concurrent_backfill_jobs_without_blocking_others(scene: Scene) -> None:
     sent = daily(scene.note).backfill(MARCH, MARCH + 250 * DAY, at_once=3)
     other = scene.note.enqueue()
     assert sorted(scene.claimable()) == [*(each.id for each in sent[:3]), other.id]
@@ -347,7 +347,7 @@ def test_bad_arguments_are_refused_without_a_server(
         mq.schedule("n").backfill(start, end, at_once=at_once)
 
 
-def test_backfill_refuses_unknown_after_end_or_foreign_schedules_and_huge_ranges(scene: Scene) -> None:
+def test_backfill_refuses_unregistered_or_unsupported_schedules_and_huge_ranges(scene: Scene) -> None:
     scene.note.every(hours=1, name="drifting", after_end=True, paused=True).register()
     scene.note.cron("* * * * * *", name="often", paused=True).register()
     scene.mq.run(repeat.register(scene.queue, "foreign", every_ms=3_600_000, template=b"x", first_run_ms=2**42))

@@ -15,7 +15,7 @@ START = datetime(2090, 1, 2, tzinfo=UTC)
 HOUR = timedelta(hours=1)
 
 
-def test_schedule_tz_overrides_app_tz_which_is_the_default(server: Server, queue: str) -> None:
+def test_schedule_uses_the_apps_time_zone_unless_it_sets_its_own(server: Server, queue: str) -> None:
     only_in_tokyo = Cron("0 10 * * *", name="a", start=START, end=START + 2 * HOUR)
     with EchoMQ(server.url, default_queue=queue, tz="Asia/Tokyo") as mq:
 

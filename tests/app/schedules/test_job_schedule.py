@@ -55,7 +55,9 @@ async def test_aregister_and_acancel_behave_like_the_blocking_versions(mq: EchoM
 
 
 @pytest.mark.parametrize(("first_in", "ms"), [(timedelta(0), 0), (timedelta(minutes=5), 300_000)])
-def test_first_run_is_due_after_first_in(mq: EchoMQ, server: Server, queue: str, first_in: timedelta, ms: int) -> None:
+def test_first_in_option_sets_the_delay_before_the_first_run(
+    mq: EchoMQ, server: Server, queue: str, first_in: timedelta, ms: int
+) -> None:
     @mq.job
     def digest() -> None: ...
 

@@ -126,7 +126,7 @@ def test_changing_overlap_moves_the_schedule_between_registries_with_its_history
         assert [each.next_run for each in rig.mq.schedules()] == [before.next_run]
 
 
-def test_older_client_upsert_replaces_an_overlap_wait_schedule(rig: Rig) -> None:
+def test_older_client_can_overwrite_a_schedule_whose_overlap_policy_is_wait(rig: Rig) -> None:
     rig.send.every(hours=1, name="n", overlap="wait").register()
     rig.mq.run(repeat.upsert(rig.queue, "n", every_ms=2 * HOUR, template=b"old", first_in_ms=0))
     assert [each.every for each in (rig.info, *rig.mq.schedules())] == [timedelta(hours=2)] * 2
@@ -147,7 +147,7 @@ def test_overlap_wait_schedules_are_listed_timed_and_obliterated_like_others(rig
 
 
 @pytest.mark.parametrize("overlap", ["wait", "cancel"])
-def test_overlap_wait_or_cancel_fires_the_newest_run_after_the_previous_ends(rig: Rig, overlap: str) -> None:
+def test_wait_and_cancel_overlap_policies_fire_the_newest_run_after_the_previous_ends(rig: Rig, overlap: str) -> None:
     rig.send.every(hours=1, name="n", overlap=overlap, catch_up="skip").register()
     rig.handle.run_now()
     first, slot = rig.claim(), rig.info.next_slot
@@ -183,7 +183,7 @@ ENDINGS: dict[str, Callable[[Rig, str], object]] = {
 
 
 @pytest.mark.parametrize("ending", ENDINGS)
-def test_after_end_delay_starts_however_the_previous_run_ends(rig: Rig, ending: str) -> None:
+def test_after_end_option_counts_the_period_from_the_last_runs_end_whatever_its_outcome(rig: Rig, ending: str) -> None:
     rig.send.every(hours=1, name="n", after_end=True).register()
     rig.fire()
     rig.fail(job := rig.claim(), 9)
@@ -196,7 +196,7 @@ def test_after_end_delay_starts_however_the_previous_run_ends(rig: Rig, ending: 
     assert (rig.fire(1.5), rig.fire(0.5), rig.fire(9)) == (0, 1, 1)
 
 
-def test_after_end_does_not_repeat_a_run_when_max_runs_is_raised(rig: Rig) -> None:
+def test_raising_max_runs_does_not_repeat_a_run_with_the_after_end_option(rig: Rig) -> None:
     rig.send.every(hours=1, name="n", after_end=True, max_runs=2).register()
     for _ in range(2):
         rig.fire(1)
@@ -205,7 +205,7 @@ def test_after_end_does_not_repeat_a_run_when_max_runs_is_raised(rig: Rig) -> No
     assert (rig.fire(0.5), rig.fire(0.5)) == (0, 1)
 
 
-def test_after_end_survives_pause_rename_and_an_older_worker(rig: Rig) -> None:
+def test_after_end_option_still_works_after_a_pause_or_rename_and_with_an_older_worker(rig: Rig) -> None:
     schedule = rig.send.every(hours=1, name="m", after_end=True, max_runs=3)
     schedule.register()
     rig.fire()

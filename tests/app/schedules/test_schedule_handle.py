@@ -73,7 +73,7 @@ def wind_back(raw: RawClient, queue: str, by: timedelta, name: str = "n") -> Non
     raw.execute("ZINCRBY", base, -ms, name)
 
 
-def test_plain_every_is_stored_in_the_repeat_registry_for_other_clients(
+def test_plain_periodic_schedule_is_stored_in_the_repeat_registry_for_other_clients(
     mq: EchoMQ, queue: str, raw: RawClient, send: Any
 ) -> None:
     send.every(hours=1, name="n").register()

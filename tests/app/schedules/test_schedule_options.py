@@ -62,7 +62,7 @@ NAIVE = NOW.replace(tzinfo=None)
         ),
     ],
 )
-def test_every_refuses_invalid_or_conflicting_options(options: dict[str, Any], message: str) -> None:
+def test_periodic_schedule_refuses_invalid_or_conflicting_options(options: dict[str, Any], message: str) -> None:
     with pytest.raises(InvalidInputError, match=message):
         every_timing(None, options)  # type: ignore[arg-type]
 
@@ -100,7 +100,7 @@ def test_unknown_keyword_raises_type_error_with_a_suggestion() -> None:
         cron_timing("@daily", {"zzz": 5})  # type: ignore[typeddict-unknown-key]
 
 
-def test_expires_not_longer_than_jitter_is_refused_at_definition() -> None:
+def test_schedule_is_refused_unless_its_expiry_is_longer_than_its_jitter() -> None:
     mq = EchoMQ("valkey://localhost:1", default_queue="a")
     said = "expires of 30 s counts from the slot, and its jitter can put an occurrence off by 30 s"
 
@@ -161,7 +161,7 @@ def test_unsupported_time_format_error_shows_the_correct_form(call: Callable[[An
     assert way in str(raised.value)
 
 
-def test_explicit_default_options_keep_an_every_schedule_plain() -> None:
+def test_periodic_schedule_with_explicit_default_options_still_counts_as_plain() -> None:
     said = every_timing(HOUR, {"catch_up": "one", "overlap": "allow", "jitter": 0, "anchor": None, "paused": None})
     assert said.definition.is_plain
     assert every_timing(HOUR, {"catch_up": CatchUp.all(5)}) == every_timing(HOUR, {"catch_up": ("all", 5)})

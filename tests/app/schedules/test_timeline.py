@@ -55,7 +55,7 @@ def test_listing_limit_is_split_evenly_between_queues(job, queue):
 
 
 @pytest.mark.parametrize("overlap", ["skip", "wait", "cancel"])
-def test_non_overlapping_schedule_projects_at_most_one_pending_run(job, queue, overlap):
+def test_timeline_predicts_at_most_one_pending_run_for_a_non_overlapping_schedule(job, queue, overlap):
     def most_pending():
         return {each.schedule.name: each.most_pending for each in read(job.mq, queue)[0].schedules}
 

@@ -126,7 +126,7 @@ def test_cron_schedule_keeps_exact_times_over_repeated_advances(scene: Scene) ->
     assert info.runs == 4
 
 
-def test_every_schedule_fires_one_period_later_after_each_advance(scene: Scene) -> None:
+def test_periodic_schedule_fires_once_each_time_the_clock_advances_by_its_period(scene: Scene) -> None:
     mq = scene.mq
     first = scene.tick.every(hours=1, name="hourly").register().next_run
     assert first is not None
@@ -303,7 +303,7 @@ def test_advance_refuses_missing_negative_or_too_large_spans(scene: Scene) -> No
 
 
 @pytest.mark.slow
-def test_drain_runs_an_overlap_wait_run_once_the_previous_job_ends(
+def test_drain_starts_a_run_held_by_the_overlap_policy_once_the_previous_job_ends(
     server: Server, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # The drain must not depend on how soon the wake arrives.

@@ -38,7 +38,7 @@ def send(mq: EchoMQ) -> Any:
     return send
 
 
-def test_enqueued_returns_decoded_arguments_and_send_options(mq: EchoMQ) -> None:
+def test_mq_enqueued_returns_decoded_arguments_and_send_options(mq: EchoMQ) -> None:
     @mq.job(name="move", queue="mail")
     def move(where: Address, *more: Address, **words: timedelta) -> None: ...
 
@@ -59,7 +59,7 @@ def test_enqueued_returns_decoded_arguments_and_send_options(mq: EchoMQ) -> None
     assert "move(Address(street='Main St'" in str(first)
 
 
-def test_enqueued_includes_jobs_in_paused_lanes_scheduled_jobs_and_flows(mq: EchoMQ, send: Any) -> None:
+def test_mq_enqueued_includes_scheduled_jobs_flows_and_jobs_in_paused_lanes(mq: EchoMQ, send: Any) -> None:
     mq.lane("acme", queue="mail").pause()
     mq.run(lanes.enqueue(mq.queue_name("mail"), "JOB00000000001", send.payload(("raw",), {}), "LAN00000000001"))
     send.options(lane="acme").enqueue("lane")
@@ -74,7 +74,7 @@ def test_enqueued_includes_jobs_in_paused_lanes_scheduled_jobs_and_flows(mq: Ech
     ]
 
 
-def test_enqueued_includes_unknown_jobs_and_unreadable_payloads(mq: EchoMQ, send: Any) -> None:
+def test_mq_enqueued_includes_unknown_jobs_and_unreadable_payloads(mq: EchoMQ, send: Any) -> None:
     for n, payload in enumerate((b"\xff", b'{"v": 1, "job": "stranger", "args": [1]}', b'{"v": 1, "job": "send"}'), 1):
         mq.run(jobs.enqueue(mq.queue_name("mail"), f"JOB0000000000{n}", payload))
     assert [(job.name, job.args) for job in mq.enqueued()] == [("", ()), ("stranger", (1,)), ("send", ())]
@@ -83,7 +83,7 @@ def test_enqueued_includes_unknown_jobs_and_unreadable_payloads(mq: EchoMQ, send
     mq.assert_enqueued("stranger")
 
 
-def test_enqueued_matches_jobs_sent_under_an_alias_or_with_a_codec(server: Server) -> None:
+def test_mq_enqueued_matches_jobs_sent_under_an_alias_or_with_a_codec(server: Server) -> None:
     class Codec:
         name = "b64"
 
@@ -188,7 +188,7 @@ def test_drained_jobs_are_no_longer_listed_as_enqueued(mq: EchoMQ, send: Any) ->
 
 
 @pytest.mark.slow
-def test_enqueued_lists_thousands_of_jobs_in_order(mq: EchoMQ, send: Any) -> None:
+def test_mq_enqueued_lists_thousands_of_jobs_in_order(mq: EchoMQ, send: Any) -> None:
     mq.enqueue_many(send.s(str(n)) for n in range(2_300))
     assert [job.args for job in mq.enqueued()] == [(str(n),) for n in range(2_300)]
 
@@ -205,7 +205,7 @@ def test_assert_enqueued_refuses_invalid_arguments(mq: EchoMQ, send: Any) -> Non
     refused(SerializationError, lambda: mq.assert_enqueued(send, 7), "does not fit its annotation")
 
 
-async def test_enqueued_and_its_assertions_have_async_versions(mq: EchoMQ, send: Any) -> None:
+async def test_mq_enqueued_and_its_assertions_have_async_versions(mq: EchoMQ, send: Any) -> None:
     await send.aenqueue("ada")
     (job,) = await mq.aenqueued(send)
     assert (await mq.aassert_enqueued(send, "ada")).id == job.id

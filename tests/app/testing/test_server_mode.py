@@ -68,7 +68,7 @@ def test_exception_in_the_testing_block_still_removes_the_server() -> None:
         mq.enqueued()
 
 
-async def test_testing_works_as_an_async_context_manager() -> None:
+async def test_mq_testing_works_as_an_async_context_manager() -> None:
     mq, ran = make()
     send = mq.jobs["send"]
     async with mq.testing() as trial:
@@ -222,7 +222,7 @@ def test_unstopped_throwaway_server_is_removed_at_process_exit() -> None:
 
 
 @pytest.mark.filterwarnings("ignore::echomq.errors.UndeclaredQueueWarning")
-def test_testing_with_a_url_leaves_existing_keys_untouched(server: Server) -> None:
+def test_testing_block_with_a_url_leaves_existing_keys_untouched(server: Server) -> None:
     mq, ran = make()
     send = mq.jobs["send"]
     with EchoMQ(server.url) as other:

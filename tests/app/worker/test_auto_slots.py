@@ -161,7 +161,7 @@ async def test_queues_share_the_new_slots_by_weight(mq: EchoMQ, queue: str, work
 
 
 @pytest.mark.parametrize("limit", ["ceiling", "rate", "lane limit"])
-async def test_rate_and_concurrency_limits_apply_as_slots_grow_and_are_not_a_backlog(
+async def test_jobs_held_by_a_rate_or_concurrency_limit_neither_fill_new_slots_nor_count_as_backlog(
     mq: EchoMQ, queue: str, working, rule: ManualRule, limit: str
 ) -> None:
     held = Held(mq, **{"lane": "acme", "lane_limit": 25} if limit == "lane limit" else {})

@@ -19,7 +19,7 @@ def _often(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(periodic_tasks, "INTERVAL_S", 0.001)
 
 
-def test_periodic_task_runs_before_a_burst_claims_but_not_in_a_drain(mq: EchoMQ) -> None:
+def test_burst_worker_runs_periodic_tasks_before_claiming_but_drain_skips_them(mq: EchoMQ) -> None:
     job, sent = mq.job(name="job")(lambda: "ran"), []
     periodic_tasks_of(mq).append(lambda: sent or sent.append(job.enqueue()))
     with mq.testing():

@@ -33,7 +33,7 @@ def site(server: Server) -> Iterator[Deployment]:
 @pytest.mark.parametrize("paused", [False, True])
 @pytest.mark.parametrize("overlap", ["allow", "wait"])
 @pytest.mark.parametrize(("queue", "name"), [("a", "m"), ("b", "n"), ("b", "m")])
-def test_moved_or_renamed_schedule_keeps_next_run_run_count_and_pause(
+def test_moved_or_renamed_schedule_keeps_its_due_time_run_count_and_paused_state(
     site: Deployment, caplog: pytest.LogCaptureFixture, queue: str, name: str, overlap: Any, paused: bool
 ) -> None:
     site.begin_with(old := site.version("a", Every(hours=1, name="n", overlap=overlap, paused=paused)))
@@ -138,7 +138,7 @@ def test_rollback_over_several_moves_continues_from_the_latest_state(site: Deplo
     [({"schedules": {}}, "b/n"), ({"host": socket.gethostname(), "pid": 2**30}, "b/n"), ({"schedules": 5}, "b/n")],
     ids=["not declared", "killed", "unreadable"],
 )
-def test_dead_unreadable_or_non_declaring_heartbeat_does_not_delay_handover(
+def test_handover_waits_only_for_live_workers_known_to_declare_the_old_schedule(
     site: Deployment, heartbeat: dict[str, Any], firing: str
 ) -> None:
     site.begin_with(old := site.version("a"))
@@ -189,7 +189,7 @@ def test_second_tenant_gets_a_fresh_schedule_without_waiting(
     assert site.firing() == {"a/n": b"7", f"{queue}/ada": None}
 
 
-def test_formerly_false_starts_a_schedule_that_was_waiting_for_handover(site: Deployment) -> None:
+def test_setting_formerly_to_false_starts_a_schedule_that_was_waiting_for_handover(site: Deployment) -> None:
     site.begin_with(first := site.version("a"))
     Live(first, OLD)
     start(site.version("b"))
@@ -198,7 +198,9 @@ def test_formerly_false_starts_a_schedule_that_was_waiting_for_handover(site: De
 
 
 @pytest.mark.parametrize("paused", [False, True])
-def test_restarted_tenant_keeps_its_next_run_run_count_and_pause(site: Deployment, paused: bool) -> None:
+def test_restarted_tenants_schedule_keeps_its_due_time_run_count_and_paused_state(
+    site: Deployment, paused: bool
+) -> None:
     site.begin_with(first := site.version("a"))
     if paused:
         first.schedule("n", queue="a").pause()
@@ -245,7 +247,7 @@ def test_pruning_keeps_the_state_of_a_schedule_that_took_over_during_a_freeze(si
     assert site.stored() == {"a/n": b"8"}
 
 
-def test_ambiguous_predecessor_is_taken_over_only_with_formerly(site: Deployment) -> None:
+def test_ambiguous_predecessor_is_taken_over_only_with_the_formerly_option(site: Deployment) -> None:
     site.begin_with(site.version("a"))
     start(site.version("b", Every(hours=1, name="n", formerly=False)))
     start(site.version("c"))
@@ -265,7 +267,7 @@ def test_sole_schedule_of_a_job_is_handed_over_even_if_its_options_change(
     assert site.firing() == {"a/n": b"7"}
 
 
-def test_multiple_schedules_of_a_job_each_inherit_from_their_match(site: Deployment) -> None:
+def test_each_schedule_of_a_moved_job_inherits_the_run_count_of_its_matching_predecessor(site: Deployment) -> None:
     start(site.version("a", [Every(hours=1, name="n"), Every(hours=2, name="m"), Every(9, name="o", args=["o"])]))
     for runs, name in enumerate("nmo"):
         site.raw.execute("HSET", f"emq:{{a}}:cron:{name}", "runs", runs)
@@ -273,7 +275,7 @@ def test_multiple_schedules_of_a_job_each_inherit_from_their_match(site: Deploym
     assert site.firing() == {"a/o": b"2", "b/x": b"0", "b/y": b"1", "b/z": None}
 
 
-def test_run_count_reaching_max_runs_is_inherited_only_if_max_runs_is_unchanged(site: Deployment) -> None:
+def test_run_count_does_not_exhaust_a_new_max_runs_but_a_finished_schedule_stays_finished(site: Deployment) -> None:
     site.begin_with(site.version("a"))
     start(once := site.version("a", Every(hours=1, name="m", max_runs=1)))
     assert fire(once) == 1
@@ -291,7 +293,9 @@ def test_new_schedule_never_stores_the_old_arguments_during_handover(site: Deplo
 
 @pytest.mark.parametrize("how", ["formerly", "aliases"])
 @pytest.mark.parametrize("source", ["", OLD], ids=["same code", "other code"])
-def test_move_by_formerly_or_aliases_never_runs_both_schedules(site: Deployment, how: str, source: str) -> None:
+def test_rename_via_the_formerly_or_aliases_option_never_runs_both_schedules(
+    site: Deployment, how: str, source: str
+) -> None:
     site.begin_with(old_code := site.version("a", Every(hours=1), "n"))
     new_code = site.version("a", FORMERLY, "other") if how == "formerly" else site.version("a", Every(3600), "m", "n")
     old, new = Live(old_code, source), Live(new_code, source and NEW)
@@ -306,7 +310,7 @@ def test_move_by_formerly_or_aliases_never_runs_both_schedules(site: Deployment,
 
 
 @pytest.mark.parametrize("options", [{}, {"overlap": "skip"}], ids=["plain", "with options"])
-def test_formerly_takes_over_a_schedule_created_with_register(site: Deployment, options: dict[str, Any]) -> None:
+def test_formerly_option_takes_over_a_manually_registered_schedule(site: Deployment, options: dict[str, Any]) -> None:
     new = site.version("b", FORMERLY, prefix="staging", queues=["a"])
     before = new.jobs["report"].options(queue="a").every(hours=1, name="n", first_in=99, **options).register()
     start(new)
@@ -314,14 +318,14 @@ def test_formerly_takes_over_a_schedule_created_with_register(site: Deployment, 
 
 
 @pytest.mark.parametrize("formerly", [True, "a", ("a",), ("a", "n", "x"), ("a", 5), ("a", ""), ("a b", "n"), 0])
-def test_invalid_formerly_is_refused_at_declaration(formerly: Any) -> None:
+def test_invalid_formerly_option_is_refused_at_declaration(formerly: Any) -> None:
     for make in (lambda: Every(1, formerly=formerly), lambda: Cron("@daily", formerly=formerly)):
         with pytest.raises(InvalidInputError, match=r"formerly|queue name"):
             make()
 
 
 @pytest.mark.parametrize("schedule", [Every(1, name="n", formerly=("a", "n")), [HOURLY, FORMERLY]])
-def test_formerly_cannot_name_a_schedule_that_is_still_declared(site: Deployment, schedule: Any) -> None:
+def test_formerly_option_cannot_name_a_schedule_that_is_still_declared(site: Deployment, schedule: Any) -> None:
     with pytest.raises(JobDefinitionError, match="names a schedule that job 'report' still declares"):
         site.version("a", schedule)
 

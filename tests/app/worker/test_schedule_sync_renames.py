@@ -84,7 +84,9 @@ def test_starting_older_code_moves_the_schedule_back_to_the_old_name(server: Ser
         assert set(seen(new)) == {"new"}
 
 
-def test_alias_does_not_move_manual_other_package_or_other_job_schedules(server: Server, queue: str) -> None:
+def test_job_alias_does_not_move_schedules_registered_manually_or_owned_by_other_code(
+    server: Server, queue: str
+) -> None:
     with app(server, queue, "hand", schedule=[]) as mq:
         mq.jobs["hand"].every(hours=1, name="hand", overlap="skip").register()
         mq.jobs["hand"].every(hours=1, name="plain").register()

@@ -218,7 +218,7 @@ async def test_a_limited_lane_does_not_keep_other_jobs_from_being_claimed_ahead(
         await jam.finish()
 
 
-async def test_rate_limited_lane_job_is_released_instead_of_held_and_counted_once(
+async def test_job_claimed_ahead_from_a_rate_limited_lane_is_released_and_its_rate_refunded(
     mq: EchoMQ, queue: str, working, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.runtime.consumer.consumer.AFTER_LANE_RATE_S", 600)
@@ -264,7 +264,7 @@ async def test_pause_lane_hands_back_the_waiting_jobs_of_that_lane_and_no_others
 
 
 @pytest.mark.parametrize("options", [{"claim_ahead": False}, {"concurrency": 1}, {"order": "strict"}])
-async def test_claim_ahead_is_disabled_by_option_single_slot_or_strict_order(
+async def test_claim_ahead_is_off_when_disabled_or_with_one_slot_or_strict_queue_order(
     mq: EchoMQ, queue: str, working, ahead, options: dict[str, Any]
 ) -> None:
     jam = Jam(mq, 150)

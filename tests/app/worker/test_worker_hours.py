@@ -56,7 +56,7 @@ def texts(mq: EchoMQ, server: Server) -> Iterator[Texts]:
         yield Texts(mq)
 
 
-def test_during_refuses_a_string_instead_of_hours(mq: EchoMQ) -> None:
+def test_during_option_refuses_a_string_instead_of_an_hours_object(mq: EchoMQ) -> None:
     for give in (mq.job, Texts(mq).text.options):
         with pytest.raises(InvalidInputError, match="during must be like Hours"):
             give(during="09:00-17:00")
@@ -74,14 +74,14 @@ def test_jobs_and_retries_wait_for_their_hours_and_keep_their_order(texts: Texts
     assert texts.drain(hours=20.5) == ["flaky 2"]
 
 
-def test_per_send_hours_override_job_hours_which_stay_out_of_the_envelope(texts: Texts) -> None:
+def test_hours_of_a_send_override_the_decorators_hours(texts: Texts) -> None:
     texts.text.options(during=ALWAYS).enqueue("urgent")
     texts.text.options(during=hours_from_now(8, 10)).enqueue("late")
     assert "during" not in envelope(texts.mq, texts.text.enqueue("usual"))
     assert [texts.drain(hours) for hours in (0, 2.5, 6)] == [["urgent 1"], ["usual 1"], ["late 1"]]
 
 
-def test_waiting_for_hours_shows_in_why_and_the_log_but_is_no_queue_problem(
+def test_job_outside_its_hours_is_explained_and_logged_but_not_reported_as_a_problem(
     texts: Texts, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO, "echomq.worker.jobs")
@@ -95,7 +95,7 @@ def test_waiting_for_hours_shows_in_why_and_the_log_but_is_no_queue_problem(
     assert (record.outcome, record.getMessage().endswith(f": it is outside its hours ({words})")) == ("put off", True)
 
 
-def test_why_reports_a_later_retry_delay_instead_of_the_hours(texts: Texts) -> None:
+def test_why_field_reports_a_later_retry_delay_instead_of_the_hours(texts: Texts) -> None:
     job = texts.text.enqueue("flaky")
     assert (texts.drain(), texts.drain(hours=2.5)) == ([], ["flaky 1"])
     assert job.info().why.startswith("its retry is not due")

@@ -109,7 +109,7 @@ def test_retry_or_snooze_blocks_only_its_own_ordered_lane(books: Books, error: E
 
 
 @pytest.mark.parametrize("error", [OSError("busy"), Snooze(HOUR)], ids=repr)
-def test_lane_wait_is_capped_by_job_expiry_which_ignores_the_test_clock(books: Books, error: Exception) -> None:
+def test_retry_or_snooze_delay_that_blocks_a_lane_is_capped_at_the_jobs_expiry(books: Books, error: Exception) -> None:
     books.once["bad"] = books.raises(error)
     bad, _ = books.blocked(expires=HOUR / 4)
     assert bad.info().due < datetime.now(UTC) + timedelta(minutes=16)
@@ -163,7 +163,7 @@ def test_job_handed_back_before_starting_stays_first_in_its_lane(mq: EchoMQ, mon
     assert (books.ran, acme(mq).waits_for) == ([], first.id)
 
 
-def test_blocked_lane_is_explained_in_job_lane_and_queue_info_without_problems(books: Books, queue: str) -> None:
+def test_blocked_lane_is_explained_in_info_but_not_reported_as_a_queue_problem(books: Books, queue: str) -> None:
     bad, behind = books.blocked()
     info, lane, mq = bad.info(), acme(books.mq), books.mq
     assert (info.state, info.cause, info.due) == (State.PENDING, "OSError: busy", lane.opens)

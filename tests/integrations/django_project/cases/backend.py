@@ -91,7 +91,7 @@ class Results(Committing):
             result = tasks.echo.enqueue(monday, more={monday: [monday]})
         assert (result.args, result.kwargs) == (["Montag"], {"more": {"Montag": ["Montag"]}})
 
-    def test_result_task_keeps_the_priority_queue_and_run_after_it_was_sent_with(self):
+    def test_task_on_a_result_keeps_the_options_it_was_sent_with(self):
         past = timezone.now() - timedelta(seconds=1, microseconds=1)
         for declared in (tasks.describes_itself, tasks.describes_itself_elsewhere):
             for choices in (
@@ -156,7 +156,7 @@ class Results(Committing):
             assert tasks.ran[0].task == tasks.echo.get_result(tasks.ran[0].id).task
             assert refreshed(tasks.ran[-steps]).return_value == [tasks.ran[steps], tasks.ran[0].kwargs.get("more")]
 
-    def test_using_sets_the_priority_and_queue_of_a_task(self):
+    def test_using_method_sets_the_priority_and_queue_of_a_task(self):
         low = tasks.echo.using(priority=-5).enqueue("low")
         tasks.echo.enqueue("plain")
         tasks.echo.using(priority=9).enqueue("high")

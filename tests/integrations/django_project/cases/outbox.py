@@ -82,7 +82,7 @@ class WithCommits(Committing):
         assert tasks.ran == ["task", "job", "in no transaction"]
         assert (refreshed(result).status, job.get(0)) == ("SUCCESSFUL", "job")
 
-    def test_task_keeps_its_queue_priority_and_run_after(self):
+    def test_task_keeps_its_queue_priority_and_due_time(self):
         later = timezone.now().replace(microsecond=0) + timedelta(hours=1)
         with transaction.atomic():
             result = tasks.echo.using(queue_name="mail", priority=7, run_after=later).enqueue(1)
@@ -124,7 +124,7 @@ class WithCommits(Committing):
             assert outbox.add(connection, call) == outbox.add(connection, call)
         assert len(mq.enqueued()) == 1
 
-    def test_once_returns_false_for_a_committed_key_until_it_is_forgotten(self):
+    def test_outbox_once_returns_false_for_a_committed_key_until_it_is_forgotten(self):
         key = "paid:'ü' %s"
         with rolled_back():
             assert outbox.once(connection, key)
@@ -185,7 +185,7 @@ class WithCommits(Committing):
             wait_until(lambda: sql("select 1 from pg_locks where not granted"))
         assert flushed.result() == 1
 
-    def test_once_outside_atomic_or_add_with_a_wrong_connection_raises(self):
+    def test_outbox_methods_reject_a_missing_transaction_or_a_wrong_connection(self):
         with pytest.raises(InvalidInputError, match=r"transaction.atomic\(\)"):
             outbox.once(connection, "key")
         with pytest.raises(InvalidInputError, match="connection first, not str"):
