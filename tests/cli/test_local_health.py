@@ -18,7 +18,7 @@ def beat(shop: Any, name: str, ago_ms: int = 0, **info: object) -> None:
     shop.raw.execute("ZADD", shop.keys.workers, shop.raw.now_ms() - ago_ms, name)
 
 
-def test_health_here_needs_a_live_local_worker_and_no_hung_one(run_cli: Any, shop: Any) -> None:
+def test_here_flag_reports_healthy_only_if_a_local_worker_is_alive_and_none_is_hung(run_cli: Any, shop: Any) -> None:
     beat(shop, "far", host="elsewhere")
     assert run_cli("health", "--here").code == 3
     beat(shop, "live")
@@ -31,7 +31,7 @@ def test_health_here_needs_a_live_local_worker_and_no_hung_one(run_cli: Any, sho
     assert run_cli("health", "--here").code == 0
 
 
-def test_backlog_fails_health_here_only_if_the_worker_is_idle(
+def test_here_flag_reports_a_backlog_as_unhealthy_only_if_the_worker_is_idle(
     run_cli: Any, shop: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.cli.local_health.SECOND_LOOK_S", 0)

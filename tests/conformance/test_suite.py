@@ -246,7 +246,7 @@ def test_scenario_that_breaks_a_queue_invariant_fails(target: ServerUnderTest) -
         assert words in result.seen, change.__name__
 
 
-def test_expect_refused_fails_if_the_refused_call_wrote_a_key(
+def test_scenario_fails_if_a_call_expected_to_be_refused_writes_a_key(
     target: ServerUnderTest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refused_and_wrote(scene: ScenarioQueue) -> None:

@@ -164,7 +164,7 @@ def test_wrong_attempt_count_in_claim_fails_several_scenarios(server: Server, mo
     assert wanted <= failing(server, wanted)
 
 
-def test_script_that_differs_from_its_native_command_fails_wires_agree(
+def test_wires_agree_scenario_fails_if_a_script_differs_from_its_native_command(
     start_server: Callable[..., Server], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     server = start_server(module=True)

@@ -116,7 +116,7 @@ def test_hosts_option_refuses_unlisted_host_headers(mounted):
     assert {host: ask(headers={"Host": host}).status for host in expected} == expected
 
 
-def test_get_put_and_truncated_or_oversized_post_change_nothing(mounted, mq):
+def test_action_is_not_performed_for_a_non_post_truncated_or_oversized_request(mounted, mq):
     ask, request = mounted(), pausing("mail")
     ask(**request | {"method": "GET"})
     ask(**request, cut=True)
@@ -147,7 +147,7 @@ def test_links_and_redirects_have_the_prefix(mounted, prefix, forwarded, public)
 
 
 @pytest.mark.parametrize("path", ["/ops/q/workers", "/q/workers", "/workers"])
-def test_asgi_path_is_routed_with_all_part_or_none_of_root_path(mq, path):
+def test_asgi_request_is_routed_whether_or_not_its_path_includes_root_path(mq, path):
     reply = by_asgi(dashboard(mq, allow=anybody), path, root_path="/ops/q")
     assert reply.status == 200
     assert "/ops/q/workers" in links(reply)
@@ -188,7 +188,7 @@ def test_remove_with_a_blank_filter_returns_400_and_changes_nothing(mounted, mq,
 
 
 @pytest.mark.parametrize("blank", [{"text": ""}, {"error": " "}, {"name": ""}])
-def test_inspect_remove_with_a_blank_filter_raises_invalid_input_error(mq, blank):
+def test_removing_jobs_with_a_blank_filter_via_mq_inspect_raises_invalid_input_error(mq, blank):
     with pytest.raises(InvalidInputError, match="is empty"):
         mq.inspect.jobs(**blank).remove()
     assert mq.inspect.jobs().count() == 1

@@ -70,7 +70,7 @@ def test_invalid_input_redisplays_the_form_with_its_values(mq, typed, cause):
 
 
 @pytest.mark.usefixtures("slots")
-def test_backfill_is_unavailable_to_read_only_users_and_after_end_schedules(mq, queue):
+def test_backfill_is_unavailable_to_read_only_users_and_for_schedules_with_after_end_set(mq, queue):
     assert "Backfill" not in Seen(Site(mq), "/q/schedule-info?name=sales", may_write=False).text
     for path in ("ask", "act"):
         url = f"/q/{path}?do=backfill-schedule&queue={queue}&name=sales"

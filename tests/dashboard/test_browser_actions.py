@@ -36,7 +36,7 @@ async def says(page, text: str) -> None:
     assert await page.locator("main img").count() == 0
 
 
-async def test_run_all_now_promotes_retries_and_run_all_again_counts_cancelled_jobs(shop):
+async def test_bulk_buttons_run_retrying_jobs_now_and_rerun_dead_and_cancelled_jobs(shop):
     mq, job, url = shop
     await job.options(lane=NASTY).aenqueue(NASTY)
     await job.aenqueue(NASTY)

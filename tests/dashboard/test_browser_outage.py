@@ -24,7 +24,7 @@ def outage_url(server_url):
         yield url
 
 
-async def test_overview_shows_failures_in_red_but_not_full_lanes(outage_url):
+async def test_overview_uses_red_for_failures_but_not_for_full_lanes(outage_url):
     async with browsing(outage_url) as page:
         await page.goto("")
         await expect(page.locator("main > .note").first).to_contain_text("Jobs are failing in mail. 50 retrying")
@@ -43,7 +43,7 @@ async def test_overview_shows_failures_in_red_but_not_full_lanes(outage_url):
         await expect(page.locator("main")).to_contain_text("8 dead, 50 retrying")
 
 
-async def test_run_now_on_a_retrying_failure_group_requires_write_access(server_url):
+async def test_run_now_button_for_a_group_of_retrying_jobs_requires_write_access(server_url):
     access = ["read"]
     with EchoMQ(server_url, default_queue=NASTY) as mq:
 

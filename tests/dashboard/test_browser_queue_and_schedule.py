@@ -38,7 +38,7 @@ async def kill_a_run(mq):
     await mq.arun(jobs.retry(QUEUE, claimed.id, claimed.token, delay_ms=0, max_attempts=1, error=TEXT))
 
 
-async def test_queue_page_shows_history_changes_limits_and_pauses_the_queue(site):
+async def test_user_can_view_history_then_change_limits_and_pause_on_the_queue_page(site):
     mq, url = site
     await kill_a_run(mq)
     async with browsing(url) as page:

@@ -43,7 +43,7 @@ async def test_job_page_masks_step_values_and_can_skip_the_signal_wait(mq):
     assert "signal" not in (await job.ainfo()).why
 
 
-async def test_a_changed_copy_warns_that_steps_run_again(mq):
+async def test_form_for_running_a_changed_copy_warns_that_recorded_steps_will_run_again(mq):
     job = await asyncio.to_thread(waiting_order, mq, "gather")
     with serving(dashboard_wsgi(mq, allow=lambda _: "write")) as url:
         async with browsing(url) as page:

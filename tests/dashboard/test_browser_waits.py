@@ -25,7 +25,7 @@ def hide_cards(name, value):
     return "****" if name.startswith("<b>") else value
 
 
-async def test_wait_count_links_to_its_jobs_and_cancel_all_affects_only_those(mq):
+async def test_jobs_waiting_for_a_signal_can_be_listed_and_cancelled_without_affecting_others(mq):
     jobs = await asyncio.to_thread(orders, mq, "signal", "signal", "nap", "retry")
     with serving(dashboard_wsgi(mq, allow=lambda _: "write")) as url:
         async with browsing(url) as page:

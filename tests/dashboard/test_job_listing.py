@@ -101,7 +101,7 @@ def test_abandoned_searches_stop_sooner_when_many_are_running(
     assert gate.calls < 6 * 9
 
 
-def test_search_with_pending_matches_still_offers_to_search_completed_jobs(mq: EchoMQ) -> None:
+def test_search_that_finds_pending_jobs_still_offers_to_search_completed_jobs(mq: EchoMQ) -> None:
     charge = mq.job(name="charge")(lambda order_id: None)
     charge.enqueue(17)
     burst(mq)

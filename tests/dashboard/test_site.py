@@ -277,7 +277,9 @@ def test_lanes_are_paginated_and_lane_and_schedule_actions_work(mq: EchoMQ, send
 
 
 @pytest.mark.parametrize(("word", "own", "coded"), [("limit", "5", "2"), ("rate", "50/1s", "1/1h")])
-def test_a_lanes_limits_are_shown_with_their_source_and_changed(mq: EchoMQ, word: str, own: str, coded: str) -> None:
+def test_lane_limits_are_shown_with_their_source_and_can_be_changed(
+    mq: EchoMQ, word: str, own: str, coded: str
+) -> None:
     odd = "\"'><marquee/onstart=x>"
     mq.job(lane_by="text", lane_limit=2, lane_rate="1/1h")(echo).enqueue(odd)
     page = show(mq, "lanes")

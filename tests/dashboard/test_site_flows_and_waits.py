@@ -53,7 +53,7 @@ def test_job_can_be_searched_and_opened_by_own_id(mq, invert):
     assert job.id in Seen(site, "/q/job?id=order-17").text
 
 
-def test_send_again_confirmation_counts_parents_that_cannot_be_resent(mq, total, invert):
+def test_confirmation_for_resending_jobs_counts_the_parents_that_cannot_be_resent(mq, total, invert):
     flow(total.s(results()), [invert.s(1), invert.s(2)]).enqueue()
     burst(mq)
     burst(mq)

@@ -32,7 +32,7 @@ def test_ordered_lane_links_to_its_blocking_retry_which_can_be_run_now(mq):
     assert (bad.info().failures, behind.info().attempts) == (2, 0)
 
 
-def test_check_hours_again_starts_a_job_after_a_deploy_changes_its_hours(mq, server, queue):
+def test_button_to_recheck_hours_starts_a_job_whose_hours_changed_in_a_deploy(mq, server, queue):
     job = mq.job(name="text", during=hours_from_now(2, 4))(len).enqueue("ada")
     burst(mq)
     page = show(mq, f"job?id={job.id}")

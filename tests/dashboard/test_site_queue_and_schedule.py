@@ -44,7 +44,7 @@ def setting(mq, name, value, **more):
 
 
 @pytest.mark.parametrize("period", ["hour", "day", "month"])
-def test_queue_page_totals_runs_and_lists_them_by_job_name(mq, queue, period):
+def test_queue_page_shows_run_totals_and_a_breakdown_by_job_name(mq, queue, period):
     record(mq, rare=1, usual=3)
     (total,) = mq.inspect.history(queue, period=period, total=True)
     assert (total.completed, total.mean_run.total_seconds(), total.max_run.total_seconds()) == (4, 2.5, 3)

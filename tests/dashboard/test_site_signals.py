@@ -38,7 +38,7 @@ def test_invalid_signal_value_can_be_corrected_and_values_are_not_logged(mq, cap
     assert result_of(mq, job) == PAYMENT
 
 
-def test_signal_is_refused_for_read_only_users_url_values_or_a_missing_codec(mq, server):
+def test_signal_is_refused_without_write_access_or_codec_or_with_its_value_in_the_url(mq, server):
     (job,) = orders(mq, "signal")
     assert post(mq, job, "act", {"json": [VALUE]}, may_write=False).status == 403
     assert post(mq, job, "act", json=VALUE).status == 400
@@ -48,14 +48,14 @@ def test_signal_is_refused_for_read_only_users_url_values_or_a_missing_codec(mq,
     assert job.info().waits_for == f"signal:{NAME}"
 
 
-def test_invalid_waits_for_filter_returns_400_and_long_wait_lists_are_shortened(mq):
+def test_invalid_waits_for_parameter_returns_400_and_a_long_list_of_waits_is_shortened(mq):
     orders(mq, *(f"nap:{n}" for n in range(6)))
     page = show(mq, "jobs?waits_for=paid")
     assert (page.status, "signal:paid" in page.text) == (400, True)
     assert "nap:3 1, and 2 more)" in show(mq, "jobs?state=scheduled").text
 
 
-def test_deleting_by_text_skips_and_counts_jobs_that_match_only_by_their_wait(mq):
+def test_delete_skips_jobs_if_the_text_filter_matches_only_what_they_wait_for(mq):
     unpaid, _ = orders(mq, "signal", "nap")
     unwanted = mq.remote("mail_settled").enqueue()
     address = "/q/ask?do=remove&text=settled"

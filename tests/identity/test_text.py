@@ -25,6 +25,6 @@ def test_bidi_marks_count_as_printable_but_are_escaped() -> None:
         assert (is_printable(mark), printable(mark)) == (True, f"\\u{ord(mark):04x}")
 
 
-def test_counted_picks_the_singular_or_plural_noun() -> None:
+def test_counted_function_picks_the_singular_or_plural_noun() -> None:
     assert [counted(n, "job is", "jobs are") for n in (0, 1, 1_000)] == ["0 jobs are", "1 job is", "1,000 jobs are"]
     assert [counted(n, "job") for n in (1, 2)] == ["1 job", "2 jobs"]

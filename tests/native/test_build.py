@@ -63,7 +63,7 @@ def test_wheel_contains_the_module_and_is_tagged_for_the_platform_and_any_python
 
 
 @pytest.mark.slow
-def test_build_native_0_builds_a_pure_python_wheel(tmp_path: Path) -> None:
+def test_setting_echomq_build_native_to_0_builds_a_pure_python_wheel(tmp_path: Path) -> None:
     done = build("wheel", tmp_path, ECHOMQ_BUILD_NATIVE="0")
     assert done.returncode == 0, done.stderr
     assert packed(tmp_path) == ("py3-none-any", False)
@@ -150,7 +150,7 @@ def test_compiler_error_is_shown_and_a_pure_python_wheel_is_built(tmp_path: Path
 
 
 @pytest.mark.slow
-def test_build_native_1_fails_without_a_compiler(tmp_path: Path) -> None:
+def test_build_fails_without_a_compiler_if_echomq_build_native_is_1(tmp_path: Path) -> None:
     done = build("wheel", tmp_path, CC="no-such-compiler", ECHOMQ_BUILD_NATIVE="1")
     assert done.returncode != 0
     assert "native module: no C compiler: no-such-compiler is not on PATH" in done.stderr

@@ -67,7 +67,7 @@ def test_enqueue_adds_a_job_and_ignores_a_duplicate_id(pair: Pair) -> None:
     assert pair.native.tokens() == 1
 
 
-def test_enqueue_reports_duplicate_for_a_stored_result_but_reuses_a_rowless_id(pair: Pair) -> None:
+def test_enqueue_treats_an_id_as_duplicate_if_it_has_a_result_but_not_if_it_is_a_ghost(pair: Pair) -> None:
     done, ghost = pair.mint_many(2)
     pair.arrange(lambda s: s.execute("SET", s.keys.job(done) + ":result", "r", "PX", 60_000))
     pair.arrange(lambda s: s.execute("ZADD", s.keys.pending, 0, ghost))
@@ -76,7 +76,7 @@ def test_enqueue_reports_duplicate_for_a_stored_result_but_reuses_a_rowless_id(p
 
 
 @pytest.mark.leaves_unsound("an id that no client of ours mints")
-def test_enqueue_many_reports_duplicate_if_an_earlier_row_occupies_the_result_key(pair: Pair) -> None:
+def test_enqueue_many_reports_a_duplicate_if_an_earlier_job_in_the_call_took_its_result_key(pair: Pair) -> None:
     (job_id,) = pair.mint_many(1)
     args = (f"{job_id}:result", b"p", job_id, b"p")
     assert pair.both(lambda s: replace(jobs.enqueue_many(s.queue, [(job_id, b"p")]), args=args)) == [1, 0]
@@ -324,7 +324,7 @@ def test_complete_many_falls_back_when_a_row_key_collides_with_another_jobs_key(
 
 @pytest.mark.leaves_unsound("keys of another type")
 @pytest.mark.parametrize("name", ["meta", "metrics:completed", "wake"])
-def test_complete_many_succeeds_despite_wrong_type_meta_metrics_or_wake_key(pair: Pair, name: str) -> None:
+def test_complete_many_succeeds_when_the_meta_metrics_or_wake_key_has_the_wrong_type(pair: Pair, name: str) -> None:
     ids = active_jobs(pair, 2)
     pair.arrange(lambda s: s.execute("SET", s.keys.base + name, "x"))
     assert pair.both(complete(*((i, 1) for i in ids))) == [1, 1]

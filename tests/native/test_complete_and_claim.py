@@ -123,7 +123,7 @@ def test_completed_counter_is_updated_like_the_script_for_any_stored_value(pair:
     assert pair.both(exchange(claimed), lambda reply: reply[0]) == [1, 1]
 
 
-def test_completion_deletes_logs_and_lock_keys_not_recorded_in_the_row(pair: Pair) -> None:
+def test_completion_deletes_the_log_and_lock_keys_even_if_the_row_does_not_mention_them(pair: Pair) -> None:
     """Released clients write both without touching the row, also at its first attempt."""
     claimed, _ = work(pair, 1, 1)
     pair.arrange(lambda s: s.execute("RPUSH", f"{s.keys.job(claimed[0])}:logs", "a line"))

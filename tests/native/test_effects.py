@@ -170,7 +170,7 @@ def test_watch_is_triggered_by_writes_but_not_by_refused_calls(server: Server, s
         assert disturbed(lambda: scene.run(jobs.promote(scene.queue)))
 
 
-def test_schedule_emits_zadd_hset_and_lpush_keyspace_events(server: Server, scene: Scene) -> None:
+def test_schedule_command_emits_zadd_hset_and_lpush_keyspace_events(server: Server, scene: Scene) -> None:
     scene.execute("CONFIG", "SET", "notify-keyspace-events", "KA")
     try:
         with server.client() as subscriber:

@@ -77,7 +77,7 @@ def test_boundary_due_times_are_accepted(pair: Pair, job_id: str) -> None:
 
 
 @pytest.mark.parametrize("verb", TIMED)
-def test_mode_must_be_exactly_in_or_at(pair: Pair, job_id: str, verb: str) -> None:
+def test_mode_argument_rejects_anything_but_the_exact_words_in_and_at(pair: Pair, job_id: str, verb: str) -> None:
     for mode in ["", "IN", "At", "on", "at ", " in", "in\0", "i", "inn"]:
         refusal = pair.refused(lambda s, mode=mode: last(call_of(verb, s, job_id), 5, mode))
         assert refusal == f"ERR EMQ.{verb} mode must be in or at", repr(mode)
@@ -169,7 +169,7 @@ def test_command_only_touches_keys_of_the_queue_in_its_first_key(pair: Pair, job
 
 
 @pytest.mark.parametrize("verb", TIMED)
-def test_arguments_are_validated_in_order_mode_due_time_id(pair: Pair, job_id: str, verb: str) -> None:
+def test_mode_is_validated_first_then_due_time_then_job_id(pair: Pair, job_id: str, verb: str) -> None:
     def call(scene: Scene, changes: dict[int, Arg]) -> Call[Any]:
         sound = call_of(verb, scene, job_id)
         return with_args(sound, {len(sound.args) + i if i < 0 else i: value for i, value in changes.items()})

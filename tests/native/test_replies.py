@@ -38,7 +38,7 @@ def grouped(scene: Scene, *ids: str) -> None:
 # EMQ.SCHEDULE
 
 
-def test_schedule_ignores_duplicates_and_pushes_a_wake_for_the_earliest_job(pair: Pair) -> None:
+def test_schedule_command_ignores_duplicates_and_pushes_a_wake_for_the_earliest_job(pair: Pair) -> None:
     late, early = pair.mint_many(2)
     assert pair.both(lambda s: jobs.enqueue_at(s.queue, late, b"late", at_ms=FAR)) == 1
     assert pair.both(lambda s: jobs.enqueue_at(s.queue, early, b"early", at_ms=7)) == 1
@@ -48,7 +48,7 @@ def test_schedule_ignores_duplicates_and_pushes_a_wake_for_the_earliest_job(pair
     assert pair.native.tokens() == 2
 
 
-def test_schedule_pushes_no_wake_if_an_earlier_job_exists(pair: Pair) -> None:
+def test_schedule_command_pushes_no_wake_if_an_earlier_job_exists(pair: Pair) -> None:
     scheduled(pair, at_ms=1)
     pair.arrange(Scene.drop_tokens)
     other = pair.mint()
@@ -56,20 +56,20 @@ def test_schedule_pushes_no_wake_if_an_earlier_job_exists(pair: Pair) -> None:
     assert pair.native.tokens() == 0
 
 
-def test_schedule_computes_a_delay_from_server_time(scene: Scene) -> None:
+def test_schedule_command_computes_a_delay_from_server_time(scene: Scene) -> None:
     job_id = scene.mint()
     low = scene.now_ms()
     scene.run(jobs.enqueue_in(scene.queue, job_id, b"p", delay_ms=60_000))
     assert low + 60_000 <= (scene.score("schedule", job_id) or 0) <= scene.now_ms() + 60_000
 
 
-def test_schedule_reports_duplicate_while_a_result_is_stored(pair: Pair) -> None:
+def test_schedule_command_reports_a_duplicate_while_a_result_is_stored(pair: Pair) -> None:
     job_id = pair.mint()
     pair.arrange(lambda s: s.execute("SET", s.keys.job(job_id) + ":result", "r", "PX", 60_000))
     assert pair.both(lambda s: jobs.enqueue_at(s.queue, job_id, b"p", at_ms=5)) == 0
 
 
-def test_schedule_reuses_a_scheduled_id_that_has_no_row(pair: Pair) -> None:
+def test_schedule_command_reuses_a_scheduled_id_that_has_no_row(pair: Pair) -> None:
     job_id = pair.mint()
     pair.arrange(lambda s: s.execute("ZADD", s.keys.schedule, 3, job_id))
     assert pair.both(lambda s: jobs.enqueue_at(s.queue, job_id, b"p", at_ms=5)) == 1
@@ -77,7 +77,7 @@ def test_schedule_reuses_a_scheduled_id_that_has_no_row(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize("payload", [b"", b"\0\xff\r\n", b"x" * 5_000], ids=["empty", "bytes", "long"])
-def test_schedule_stores_any_payload_unchanged(pair: Pair, payload: bytes) -> None:
+def test_schedule_command_stores_any_payload_unchanged(pair: Pair, payload: bytes) -> None:
     job_id = pair.mint()
     assert pair.both(lambda s: jobs.enqueue_at(s.queue, job_id, payload, at_ms=5)) == 1
     assert pair.native.row(job_id)[b"payload"] == payload
@@ -111,7 +111,7 @@ def test_reschedule_rejects_a_job_that_is_not_scheduled(pair: Pair) -> None:
 # EMQ.PROMOTE
 
 
-def test_promote_moves_at_most_batch_jobs_earliest_first(pair: Pair) -> None:
+def test_promote_moves_the_earliest_jobs_up_to_the_batch_size(pair: Pair) -> None:
     ids = [scheduled(pair, at_ms=at_ms) for at_ms in (30, 10, 20, FAR)]
     assert pair.both(lambda s: jobs.promote(s.queue, batch=2)) == 2
     assert [pair.native.places(job_id) for job_id in ids] == [["schedule"], ["pending"], ["pending"], ["schedule"]]
@@ -169,7 +169,7 @@ def test_promote_rejects_a_batch_size_that_is_not_a_positive_integer(pair: Pair)
 # EMQ.DELAY
 
 
-def test_delay_schedules_an_active_job_without_changing_its_counters(pair: Pair) -> None:
+def test_delay_command_schedules_an_active_job_without_changing_its_counters(pair: Pair) -> None:
     job_id = active_job(pair)
     pair.arrange(
         lambda s: s.execute("HSET", s.keys.job(job_id), "failures", 2, "stalled", 1, "lock", "1", "else", "kept")
@@ -190,7 +190,7 @@ def test_delay_schedules_an_active_job_without_changing_its_counters(pair: Pair)
     assert pair.native.tokens() == 1
 
 
-def test_delay_rejects_a_missing_job_stale_token_or_inactive_job_in_that_order(pair: Pair) -> None:
+def test_delay_command_checks_that_the_job_exists_then_its_token_then_its_state(pair: Pair) -> None:
     gone, job_id = pair.mint(), active_job(pair)
     assert pair.refused(lambda s: jobs.delay(s.queue, gone, 1, at_ms=5)) == "EMQSTALE job gone"
     for token in ("2", "01", "1\0", ""):
@@ -203,7 +203,7 @@ def test_delay_rejects_a_missing_job_stale_token_or_inactive_job_in_that_order(p
     assert pair.refused(lambda s: jobs.delay(s.queue, job_id, 1, at_ms=5)) == "EMQSTATE delay not active"
 
 
-def test_delay_drops_an_active_id_without_a_row(pair: Pair) -> None:
+def test_delay_command_drops_an_active_id_without_a_row(pair: Pair) -> None:
     job_id = pair.mint()
     pair.arrange(lambda s: s.execute("ZADD", s.keys.active, FAR, job_id))
     assert str(pair.both(lambda s: jobs.delay(s.queue, job_id, 1, at_ms=5))) == "EMQSTALE job gone"
@@ -244,7 +244,7 @@ def test_delay_of_a_cancelled_job_falls_back_to_the_script_after_validation(pair
     ("ceiling", "active", "waiting", "tokens"),
     [("2", 2, 5, 1), ("2", 2, 0, 0), ("1", 2, 5, 0), ("9", 2, 5, 0), ("0", 1, 5, 0), ("x", 1, 5, 0), (" 2 ", 2, 5, 1)],
 )
-def test_delay_pushes_a_wake_when_it_frees_concurrency_for_a_pending_job(
+def test_delay_command_pushes_a_wake_when_it_frees_concurrency_for_a_pending_job(
     pair: Pair, ceiling: str, active: int, waiting: int, tokens: int
 ) -> None:
     first = scheduled(pair, at_ms=1)
@@ -259,7 +259,9 @@ def test_delay_pushes_a_wake_when_it_frees_concurrency_for_a_pending_job(
 
 
 @pytest.mark.parametrize(("lane", "limit", "paused"), [(1, 0, False), (3, 0, False), (3, 2, False), (3, 1, True)])
-def test_delay_counts_lane_jobs_for_wakes_like_the_script(pair: Pair, lane: int, limit: int, paused: bool) -> None:
+def test_delay_command_pushes_the_same_wakes_for_lane_jobs_as_the_script(
+    pair: Pair, lane: int, limit: int, paused: bool
+) -> None:
     claimed = [active_job(pair) for _ in range(3)]
     scheduled(pair, at_ms=1)
     ids = pair.mint_many(lane)

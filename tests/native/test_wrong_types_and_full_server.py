@@ -76,7 +76,7 @@ def test_commands_succeed_when_a_key_needed_only_for_wakes_has_the_wrong_type(pa
 
 
 @pytest.mark.leaves_unsound("a row of another type")
-def test_delay_treats_a_wrong_type_row_as_a_missing_job(pair: Pair) -> None:
+def test_delay_command_treats_a_wrong_type_row_as_a_missing_job(pair: Pair) -> None:
     job_id = pair.mint()
     pair.arrange(lambda s: s.execute("ZADD", s.keys.active, FAR, job_id))
     pair.arrange(lambda s: wrong(s, f"job:{job_id}", "list"))

@@ -64,7 +64,7 @@ def test_narrowing_or_reordering_a_signature_is_a_breaking_change(before: str, a
     assert broken({"f": before}, {"f": after})
 
 
-def test_old_names_ground_and_exchange_still_read_and_swap_the_backend() -> None:
+def test_legacy_mq_ground_and_mq_exchange_still_return_and_swap_the_backend() -> None:
     assert {"echomq.EchoMQ.ground", "echomq.EchoMQ.exchange"} <= face().keys()
     mq = echomq.EchoMQ()
     ground, other = mq.ground, echomq.EchoMQ().ground

@@ -38,13 +38,13 @@ async def test_plan_yielding_a_list_works_on_an_async_connection(server: Server)
         assert await conn.run(mixed("a")) == [b"a", True, b"aa", []]
 
 
-def test_together_combines_plans_that_yield_lists(server: Server) -> None:
+def test_together_function_combines_plans_that_yield_lists(server: Server) -> None:
     plans: list[Plan[Any]] = [mixed("a"), one(echo("b")), together([mixed("c")])]
     with connect(server.url) as conn:
         assert conn.run(together(plans)) == [[b"a", True, b"aa", []], b"b", [[b"c", True, b"cc", []]]]
 
 
-def test_or_refusal_returns_server_errors_but_raises_on_disconnect(server: Server) -> None:
+def test_plan_wrapped_in_or_refusal_returns_server_errors_but_raises_on_disconnect(server: Server) -> None:
     with connect(server.url) as conn:
         assert isinstance(conn.run(or_refusal(one(REFUSED))), ServerError)
     for plan in (or_refusal(one(echo("a"))), together([or_refusal(one(echo("a")))])):

@@ -12,7 +12,7 @@ from echomq.protocol.replies import Claimed, Claims
 CLAIMED = Claimed("JOB1", b"{}", 2, 1, 0)
 
 
-def test_call_and_claims_support_the_dataclasses_functions() -> None:
+def test_call_and_claims_classes_work_with_the_dataclasses_module() -> None:
     call = jobs.pending_size("mail")
     assert dataclasses.is_dataclass(Call)
     assert [field.name for field in dataclasses.fields(call)][:4] == ["verb", "keys", "args", "decode"]

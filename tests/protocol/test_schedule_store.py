@@ -9,7 +9,7 @@ from support.call_runner import Scene
 HOUR = 3_600_000
 
 
-def test_store_shifts_times_by_the_test_clock_offset_but_stores_slot_ms_unshifted(scene: Scene) -> None:
+def test_clock_offset_applies_to_stored_schedule_times_except_slot_ms(scene: Scene) -> None:
     store, at_ms = ScheduleStore(scene.queue, lambda: HOUR), 5 * HOUR
     definition = ScheduleDefinition(b"t", every_ms=HOUR, after_end=True)
     state = {"since_ms": str(at_ms), "ended_ms": str(at_ms)}

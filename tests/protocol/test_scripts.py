@@ -104,13 +104,13 @@ def files_with(pattern: str) -> set[str]:
     return {name for name in names if re.search(pattern, text_of(name))}
 
 
-def test_only_new_job_and_enqueue_lua_create_job_rows() -> None:
+def test_job_rows_are_created_only_in_new_job_lua_and_enqueue_lua() -> None:
     assert files_with(r"'attempts', '?0\b") == {"lib/new_job.lua", "enqueue.lua"}
     replace_a_payload = {"lib/dedup_follower.lua", "lib/drop_expiry.lua", "lib/restart_expiry.lua", "update_data.lua"}
     assert files_with(r"'HSET(NX)?'.*'payload'") - replace_a_payload == {"lib/new_job.lua", "enqueue.lua"}
 
 
-def test_only_make_pending_and_enqueue_lua_add_to_pending_or_lanes() -> None:
+def test_jobs_are_made_pending_only_in_make_pending_lua_and_enqueue_lua() -> None:
     """Any other ZADD names a set of another kind, or only changes a score."""
     named = r"base \.\. ('(active|schedule|dead|plans|resting|flow:parents|metrics:blocked)'|kind|COPIES),"
     named += r"|(registry|seen|failing|died|completed),|[^,]+, 'XX'"

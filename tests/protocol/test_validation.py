@@ -233,7 +233,7 @@ def test_register_and_upsert_reject_an_empty_or_unprintable_schedule_name(name: 
 
 @pytest.mark.parametrize("name", ["cancel", "advance", "fire"])
 @pytest.mark.parametrize("value", ["", None, 5, b"n", "\ud800"])
-def test_cancel_advance_and_fire_reject_an_invalid_schedule_name(name: str, value: Any) -> None:
+def test_invalid_schedule_name_is_rejected_by_the_cancel_advance_and_fire_verbs(name: str, value: Any) -> None:
     refuse(name, "name", value)
 
 
@@ -285,7 +285,7 @@ def test_random_arguments_build_a_call_or_raise_only_invalid_input_error(data: s
             assert isinstance(word.encode() if isinstance(word, str) else word, bytes | int)
 
 
-def test_native_words_use_the_matching_emq_command_name() -> None:
+def test_native_form_of_a_call_uses_the_matching_emq_command() -> None:
     minted = Minter().mint()
     call = jobs.enqueue_in("q", minted, b"p", delay_ms=5)
     script = call.script

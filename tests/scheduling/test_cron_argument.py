@@ -40,7 +40,7 @@ def test_extended_syntax_is_not_stored_as_five_fields_and_round_trips(typed: Any
     assert Cron(stored).timing.definition.line == stored
 
 
-def test_cron_accepts_at_every_cron_tz_and_a_dtstart_time_zone() -> None:
+def test_cron_text_may_use_the_every_macro_a_cron_tz_prefix_or_a_dtstart_time_zone() -> None:
     assert Cron("@every 1h30m").timing == Every(minutes=90).timing
     assert Cron("CRON_TZ=Asia/Tokyo 0 9 * * *").timing == Cron("0 9 * * *", tz="Asia/Tokyo").timing
     rule = Cron("DTSTART;TZID=Asia/Tokyo:20900102T090000\nRRULE:FREQ=DAILY;COUNT=1")

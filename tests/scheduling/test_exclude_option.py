@@ -37,12 +37,12 @@ def test_excluded_days_use_the_time_zone_of_the_schedule(exclude: Any, days: lis
         assert [at.day for at in schedule.preview(4)] == [23, *days]
 
 
-def test_exclude_accepts_an_empty_list_and_a_range_from_date_min() -> None:
+def test_exclude_accepts_an_empty_list_and_a_range_starting_at_the_minimum_date() -> None:
     assert Every(days=1, exclude=[]).timing.definition.is_plain
     assert Cron("@daily", exclude=(date.min, date(2025, 1, 1))).preview(1)
 
 
-def test_callable_exclude_is_stored_compactly_for_two_years_and_is_stable_next_day() -> None:
+def test_exclude_function_is_stored_as_a_compact_two_year_calendar_unchanged_a_day_later() -> None:
     timing = Cron("@daily", exclude=lambda day: day.weekday() > 4).timing
     now_ms = int(START.timestamp()) * 1_000
     stored = read_calendars(timing, now_ms).definition.exclude

@@ -44,7 +44,7 @@ def test_run_up_to_a_minute_late_is_not_treated_as_missed(late_ms: int) -> None:
     assert step(catching_up(HOURLY, "skip"), NOON, NOON + late_ms) == DueRun((NOON,), NOON + HOUR)
 
 
-def test_catch_up_skip_drops_a_run_later_than_a_tenth_of_the_period_or_a_minute() -> None:
+def test_skip_policy_drops_a_run_late_by_over_a_minute_or_a_tenth_of_the_period() -> None:
     assert step(catching_up(HOURLY, "skip"), NOON, NOON + 60_001).slots == ()
     minutely = catching_up(replace(HOURLY, every_ms=60_000), "skip")
     assert step(minutely, NOON, NOON + 6_000).slots == (NOON,)
@@ -132,7 +132,7 @@ def test_run_is_not_due_until_its_jitter_has_elapsed() -> None:
     jitter=st.sampled_from([0, 1, 500, 7_000]),
     seed=st.integers(0, 10**6),
 )
-def test_catch_up_all_fires_every_run_once_in_order_despite_late_polling(
+def test_catch_up_set_to_all_fires_every_run_once_in_order_despite_late_polling(
     definition: ScheduleDefinition, jitter: int, seed: int
 ) -> None:
     definition = catching_up(replace(definition, jitter_ms=jitter), "all", 1_000)

@@ -234,7 +234,7 @@ def test_random_schedules_match_a_brute_force_enumeration(name: str) -> None:
 
 
 @pytest.mark.parametrize("exclude", [None, "* * * * 0,6", "* 0-21 * * *"])
-def test_before_returns_the_previous_run_for_any_period(exclude: str | None) -> None:
+def test_before_method_returns_the_previous_run_for_any_period(exclude: str | None) -> None:
     rng = Random(f"{exclude}{os.environ.get('ECHOMQ_TEST_SEED', '')}")
     for _ in range(30):
         every_ms, at_ms = rng.randint(1, 2 ** rng.randint(8, 30)) + 60_000, rng.randrange(10**12, 2 * 10**12)

@@ -273,7 +273,7 @@ def test_eviction_policy_logs_a_warning(start_server: StartServer, caplog: pytes
     assert "CONFIG SET maxmemory-policy noeviction" in warning
 
 
-def test_connecting_to_a_replica_fails_without_a_fence_and_warns_with_one(
+def test_connecting_to_a_replica_warns_if_it_has_the_fence_key_and_fails_otherwise(
     start_server: StartServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     primary = start_server(tcp=True, options=["--repl-diskless-sync-delay", "0"])

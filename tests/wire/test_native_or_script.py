@@ -174,7 +174,7 @@ def test_wire_6_refuses_a_server_without_the_module_at_once(start_server: StartS
         run_calls(server, [])
 
 
-def test_scripts_replace_module_commands_that_lack_plans_priorities_or_rests() -> None:
+def test_scripts_are_used_instead_of_module_commands_that_lack_newer_features() -> None:
     used = native_scripts("host:1", 6, [[script.native.encode()] for script in twins()])
     assert {script.name for script in set(twins()) - used} == {"claim", "complete_and_claim", "promote"}
     for older in (b"knows plans", b"knows plans, knows priorities"):
@@ -192,7 +192,7 @@ def test_older_module_is_used_for_the_commands_it_has() -> None:
         native_scripts("host:1", 6, without)
 
 
-def test_denied_command_info_means_scripts_on_auto_and_an_error_on_wire_6() -> None:
+def test_auto_uses_scripts_and_wire_6_raises_when_the_acl_denies_command_info() -> None:
     refusal = ServerError("", reply="NOPERM this user has no permissions to run the 'command|info' command")
     assert native_scripts("host:1", "auto", refusal) == frozenset()
     with pytest.raises(NativeMissingError, match=r"COMMAND INFO answers: NOPERM.*wire=4"):

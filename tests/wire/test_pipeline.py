@@ -184,7 +184,7 @@ def test_noscript_reply_to_a_plain_command_is_not_retried() -> None:
     assert len(pipeline.feed(NOSCRIPT)) == 1
 
 
-def test_push_confirms_subscribe_in_order_without_consuming_a_reply() -> None:
+def test_subscribe_is_confirmed_by_a_push_message_without_consuming_another_reply() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
     call = raw("SUBSCRIBE", "c")
     subscribe = PendingCall(call, Waiter(), pack(call))
@@ -251,6 +251,6 @@ def test_commands_that_change_the_connection_are_refused(words: tuple[str | int,
 
 
 @pytest.mark.parametrize("words", [(), (1,), ("",)])
-def test_raw_rejects_a_missing_command_name(words: tuple[str | int, ...]) -> None:
+def test_raw_call_without_a_command_name_is_rejected(words: tuple[str | int, ...]) -> None:
     with pytest.raises(InvalidInputError, match="begins with its name"):
         raw(*words)

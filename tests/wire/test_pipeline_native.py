@@ -165,7 +165,7 @@ def test_fallback_in_one_queue_does_not_affect_another() -> None:
 # The order of a queue's calls
 
 
-def test_call_that_may_fall_back_is_sent_as_a_script_if_same_queue_calls_follow() -> None:
+def test_call_that_may_fall_back_is_sent_as_a_script_unless_it_is_the_last_for_its_queue() -> None:
     pipeline = pipe_on()
     pipeline.apply_terms(ConnectionTerms(Limits(), NATIVE, falls_back=True, loaded=(PROMOTE, CLAIM)))
     p, c, d = entry(PROMOTE, "p", ordered=True), entry(CLAIM, "c", ordered=True), entry(DELAY, "d", ordered=True)
@@ -189,7 +189,7 @@ def test_call_that_may_fall_back_delays_only_calls_of_its_own_queue() -> None:
     assert pipeline.take(waiting) == get.packed
 
 
-def test_script_known_to_be_loaded_delays_no_calls_until_noscript() -> None:
+def test_calls_wait_behind_a_script_only_while_it_is_not_known_to_be_loaded() -> None:
     pipeline: Pipeline[Waiter] = Pipeline()
 
     def round_trip() -> list[PendingCall[Waiter]]:

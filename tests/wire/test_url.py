@@ -192,7 +192,7 @@ def test_target_repr_hides_passwords() -> None:
     )
 
 
-def test_connection_factory_and_address_reprs_hide_passwords() -> None:
+def test_passwords_are_hidden_in_the_repr_of_a_connection_factory_or_address() -> None:
     url = "valkey+sentinel://:hunter2@h/m?sentinel_password=hunter2"
     assert "hunter2" not in repr((ConnectionFactory(url), Address("tasks:mq", server=(url, None))))
 

@@ -75,7 +75,7 @@ def test_non_utf8_or_oversized_password_file_exits_2(run_cli, tmp_path, monkeypa
 
 
 @pytest.mark.chaos
-def test_make_dash_serves_the_sample_shop_and_opens_the_browser(started):
+def test_sample_shop_program_serves_its_dashboard_and_opens_the_browser(started):
     program = f"import sys; sys.path.append({str(ROOT / 'tests')!r}); from support import shop; shop.main()"
     with started("-c", program) as (process, url):
         process.expect(f"opened {url}")

@@ -36,7 +36,9 @@ def test_history_reports_totals_per_job_name_and_period(run_cli: Any, shop: Any,
             mq.inspect.history(period=3600)
 
 
-def test_keep_info_records_the_worker_and_times_of_each_attempt(run_cli: Any, server: Server, queue: str) -> None:
+def test_keep_info_option_records_the_worker_and_times_of_each_attempt(
+    run_cli: Any, server: Server, queue: str
+) -> None:
     with EchoMQ(server.url, default_queue=queue, keep_info=True) as mq:
         running = []
 

@@ -9,7 +9,7 @@ from echomq import EchoMQ, workers
 from support.servers import Server
 
 
-def test_after_cursor_continues_the_listing_across_queues(run_cli: Any, open_queue: Any) -> None:
+def test_cursor_given_to_the_after_flag_continues_the_listing_across_queues(run_cli: Any, open_queue: Any) -> None:
     sent = [open_queue(queue).put() for queue in "aab"]
     first = run_cli("jobs", "--limit", "1")
     assert first.lines[1].split()[:2] == ["a", sent[0]]

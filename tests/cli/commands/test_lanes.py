@@ -163,7 +163,7 @@ def limited(server: Any, shop: Any) -> Iterator[Any]:
         ("rate", "50/s", "50/1s", "1/1h", ("50/1s", "1/1h*"), ("a rate of 50/1s", "a rate of 1/1h")),
     ],
 )
-def test_cli_can_override_exempt_from_and_restore_lane_limits_set_in_code(
+def test_lane_limit_set_in_code_can_be_overridden_lifted_and_restored(
     word: str, given: str, own: Any, coded: Any, cells: Any, said: Any, run_cli: Any, shop: Any, limited: Any
 ) -> None:
     for text, value, source, cell, sentence in (

@@ -86,7 +86,7 @@ def test_obliterate_requires_typing_the_queue_name(answer: str, run_cli: Any, sh
     assert shop.raw.execute("KEYS", "emq:{*") == []
 
 
-def test_set_shows_changes_and_clears_queue_settings(run_cli: Any, shop: Any) -> None:
+def test_queue_settings_can_be_shown_changed_and_cleared_with_the_set_command(run_cli: Any, shop: Any) -> None:
     shop.put()
     none = {"ceiling": None, "rate": None, "rate_period_ms": None, "keep_dead": None, "keep_dead_for_ms": None}
     none |= {"keep_completed": None}

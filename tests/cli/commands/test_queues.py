@@ -239,7 +239,7 @@ def test_terminal_table_keeps_ids_whole_and_escapes_control_codes(columns: int, 
     assert r"send \x1b[31mred" in text
 
 
-def test_queues_text_says_parent_notice_while_json_says_outbox(run_cli: Any, shop: Any) -> None:
+def test_undelivered_parent_notices_are_counted_in_text_and_json_output(run_cli: Any, shop: Any) -> None:
     child = flows.Node(shop.queue, mint(), b"c")
     shop.run(flows.add(flows.Node(f"{shop.queue}-parent", mint(), b"p", children=(child,))))
     shop.run(jobs.complete_many(shop.queue, [jobs.Finished(child.id, shop.run(jobs.claim(shop.queue)).token, b"")]))

@@ -8,7 +8,7 @@ import re
 from support import shop as made_up
 
 
-def test_queues_and_schedules_report_failing_jobs_while_health_exits_0(server, run_cli):
+def test_queues_and_schedules_commands_report_failing_jobs_while_health_exits_0(server, run_cli):
     with made_up.lively(server.url) as mq, made_up.outage(mq):
         trouble = mq.queue("mail").info().trouble
         assert trouble.startswith("50 retrying, ")

@@ -170,7 +170,7 @@ def test_malformed_schedule_records_are_still_listed(run_cli: Any, shop: Any) ->
     assert result.code == 1
 
 
-def test_repeats_is_a_hidden_alias(run_cli: Any, shop: Any, digest: int) -> None:
+def test_repeats_command_is_a_hidden_alias_of_the_schedules_command(run_cli: Any, shop: Any, digest: int) -> None:
     assert [each["name"] for each in run_cli("repeats", shop.queue, "--json").json["repeats"]] == ["digest"]
     assert "repeats" not in run_cli("--help").out
 

@@ -189,7 +189,7 @@ def test_arg_file_reads_arguments_from_files(
 
 
 @pytest.mark.slow
-def test_arg_file_dash_reads_an_argument_from_stdin(server: Any, shop: Any, tmp_path: Path) -> None:
+def test_arg_file_flag_reads_stdin_when_given_a_dash(server: Any, shop: Any, tmp_path: Path) -> None:
     app = f"mq = echomq.EchoMQ({server.url!r}, default_queue={shop.queue!r})"
     (tmp_path / "tasks.py").write_text(f"import echomq\n{app}\n@mq.job\ndef ship(order: dict[str, int]): ...\n")
     command = [sys.executable, "-m", "echomq", "send", "tasks:mq", "ship", "--arg-file", "-", "--json"]
@@ -197,7 +197,7 @@ def test_arg_file_dash_reads_an_argument_from_stdin(server: Any, shop: Any, tmp_
     assert json.loads(shop.row(json.loads(done.stdout)["id"])["payload"])["args"] == [{"tea": 2}]
 
 
-def test_during_and_days_use_the_app_time_zone_and_report_the_start_time(send: Any, shop: Any, run_cli: Any) -> None:
+def test_during_and_days_flags_restrict_the_start_time_in_the_app_time_zone(send: Any, shop: Any, run_cli: Any) -> None:
     words = ("mail", "ada", "--at", "2040-01-07 9:00", "--during", "9:00 - 17:00", "--days", "Mon-Fri")
     sent = send(*words, "--json").json
     assert json.loads(shop.row(sent["id"])["payload"])["during"] == "09:00-17:00;mon-fri;Asia/Tokyo;"

@@ -50,7 +50,7 @@ def test_waits_are_counted_listed_and_cancelled(run_cli, mq, queue):
     assert ("waiting for 'sleep'" in cancelled.err, cancelled.lines) == (True, ["3 jobs cancelled"])
 
 
-def test_removing_by_text_skips_and_counts_jobs_that_match_only_by_their_wait(run_cli, mq):
+def test_remove_skips_jobs_if_the_text_filter_matches_only_what_they_wait_for(run_cli, mq):
     orders(mq, "nap:1", "nap:2")
     remove = ("jobs", "--text", "sleep", "--remove", "--yes")
     answer = run_cli(*remove, "--json")

@@ -255,7 +255,7 @@ def test_burst_runs_the_pending_jobs_and_exits(run: Run, tasks: Path, server: Se
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("stopped_clock")  # or a postponed job may come due within the burst
-def test_burst_logs_run_counts_and_when_unknown_jobs_will_die(
+def test_burst_worker_logs_job_counts_and_the_deadline_of_each_unknown_job(
     run: Run, tasks: Path, cli_server: Server, queue: str
 ) -> None:
     with EchoMQ(cli_server.url, default_queue=queue) as mq:

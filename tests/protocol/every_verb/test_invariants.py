@@ -79,7 +79,7 @@ def test_checker_accepts_a_waiting_parent_that_is_in_no_state_set(scene: Scene) 
     assert check_queue_invariants(scene.runner.client, scene.queue) == []
 
 
-def test_queues_on_finds_a_queue_that_has_only_a_meta_key(scene: Scene) -> None:
+def test_queues_on_helper_finds_a_queue_that_has_only_a_meta_key(scene: Scene) -> None:
     assert queues_on(scene.runner.client) == set()
     scene.execute("HSET", scene.keys.meta, "paused", 1)
     assert queues_on(scene.runner.client) == {scene.queue}

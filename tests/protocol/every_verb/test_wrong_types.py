@@ -170,7 +170,7 @@ def test_due_job_stays_scheduled_when_a_lane_key_has_the_wrong_type(scene: Scene
     assert scene.score("schedule", due) == 1
 
 
-def test_job_with_parent_queue_but_no_parent_completes_without_a_parent_notice(scene: Scene) -> None:
+def test_job_with_a_parent_queue_field_but_no_parent_id_completes_without_a_parent_notice(scene: Scene) -> None:
     job_id = scene.mint()
     scene.run(jobs.enqueue(scene.queue, job_id, b"p"))
     scene.run(jobs.claim(scene.queue))

@@ -331,7 +331,7 @@ def test_drain_gets_past_900_children_whose_parent_key_is_corrupt(scene: Scene) 
     assert scene.dump().keys() <= {scene.keys.wake.encode()}
 
 
-def test_drain_also_removes_a_released_parent_that_sorts_before_skipped_jobs(scene: Scene) -> None:
+def test_drain_removes_a_parent_it_released_even_after_skipping_a_job_with_a_higher_id(scene: Scene) -> None:
     early, late = scene.minter.mint_many(2)
     stays = Node(scene.queue, scene.mint(), b"c")
     stuck = Node(scene.queue, late, b"p", (stays,))

@@ -160,7 +160,7 @@ def swept(scene: Scene, job_id: str, max_stalled: int) -> RetryReply:
 @pytest.mark.parametrize("way", ENDS)
 @pytest.mark.parametrize("group", [None, A])
 @pytest.mark.parametrize("paused", [False, True])
-def test_release_delay_retry_or_sweep_of_a_cancelled_job_makes_it_dead(
+def test_cancelled_job_becomes_dead_when_released_delayed_retried_or_swept(
     server: Server, scene: Scene, way: str, group: str | None, paused: bool
 ) -> None:
     scene.run(lanes.limit(scene.queue, A, 1))

@@ -40,7 +40,7 @@ def test_drain_with_scheduled_true_also_removes_scheduled_jobs(scene: Scene) -> 
 
 
 @pytest.mark.parametrize("count", [6, 7, 8])
-def test_drain_removes_at_most_budget_jobs_per_call(scene: Scene, count: int) -> None:
+def test_drain_removes_no_more_jobs_per_call_than_its_budget(scene: Scene, count: int) -> None:
     enqueue(scene, count - 2)
     later(scene)
     later(scene)
@@ -198,7 +198,7 @@ def test_obliterate_stops_when_the_queue_is_resumed_midway(scene: Scene) -> None
     assert scene.run(jobs.pending_size(scene.queue)) == 15
 
 
-def test_obliterate_deletes_at_most_budget_jobs_per_call(scene: Scene) -> None:
+def test_obliterate_deletes_no_more_jobs_per_call_than_its_budget(scene: Scene) -> None:
     enqueue(scene, 30)
     scene.run(admin.pause_queue(scene.queue))
     step = next(admin.obliterate(scene.queue, budget=7))

@@ -43,7 +43,7 @@ def test_concurrency_limit_covers_jobs_in_and_outside_lanes(scene: Scene) -> Non
     assert take(scene) == (2, Idle.CEILING)
 
 
-def test_gate_raises_rate_error_at_the_concurrency_limit(scene: Scene) -> None:
+def test_gate_verb_raises_rate_error_at_the_concurrency_limit(scene: Scene) -> None:
     (job_id, _) = fill(scene, 2)
     scene.run(admin.gate(scene.queue))
     scene.run(admin.set_ceiling(scene.queue, 1))

@@ -81,7 +81,7 @@ def test_dead_max_and_dead_age_ms_apply_together(scene: Scene) -> None:
     assert dead_ids(scene) == ids[5:9]
 
 
-def test_retain_purges_at_most_budget_jobs_per_call(scene: Scene) -> None:
+def test_retain_verb_purges_no_more_jobs_per_call_than_its_budget(scene: Scene) -> None:
     make_dead(scene, 30)
     keep(scene, 2, None)
     counts = []

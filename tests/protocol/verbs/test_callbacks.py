@@ -74,7 +74,7 @@ def test_complete_with_a_stale_token_enqueues_no_callback(scene: Scene) -> None:
     assert pending(scene) == []
 
 
-def test_completing_a_cross_queue_child_returns_signalled_and_enqueues_the_callback(scene: Scene, other: Scene) -> None:
+def test_completing_a_child_with_a_parent_in_another_queue_enqueues_its_callback(scene: Scene, other: Scene) -> None:
     child = Node(other.queue, other.mint(), b"c")
     scene.finish(flows.add(Node(scene.queue, scene.mint(), b"p", (child,))))
     scene.run(jobs.claim(other.queue))
@@ -83,7 +83,7 @@ def test_completing_a_cross_queue_child_returns_signalled_and_enqueues_the_callb
     assert pending(other) == [then.id]
 
 
-def test_retry_enqueues_the_failure_callback_each_time_and_at_death_once(scene: Scene) -> None:
+def test_failure_callback_is_enqueued_for_every_failure_and_death_callback_only_once(scene: Scene) -> None:
     job_id, failed, dead = make_active(scene), next_one(scene), next_one(scene)
     more = jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=2, error="e", then=failed, at_death=dead)
     assert scene.run(more) is RetryReply.SCHEDULED
@@ -100,7 +100,7 @@ def test_retry_enqueues_the_failure_callback_each_time_and_at_death_once(scene: 
     assert len(pending(scene)) == 2
 
 
-def test_at_death_callback_is_enqueued_without_a_failure_callback(scene: Scene) -> None:
+def test_death_callback_is_enqueued_even_if_there_is_no_failure_callback(scene: Scene) -> None:
     job_id, dead = make_active(scene, ASKS), next_one(scene)
     end = jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="e", at_death=dead)
     assert scene.run(end) is RetryReply.DEAD

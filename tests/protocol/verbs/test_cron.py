@@ -87,7 +87,7 @@ def test_wrong_type_schedule_record_is_set_aside_and_can_be_replaced(scene: Scen
     assert entry(scene).definition == LINE
 
 
-def test_due_returns_repeat_and_cron_schedules_and_drops_names_without_a_record(scene: Scene) -> None:
+def test_due_verb_returns_repeat_and_cron_schedules_and_drops_names_without_a_record(scene: Scene) -> None:
     put(scene, late_ms=20)
     scene.run(repeat.register(scene.queue, "m", every_ms=HOUR, template=b"t", first_run_ms=scene.now_ms() - 5))
     for kind in ("repeat", "cron"):
@@ -195,7 +195,7 @@ def test_fire_rejects_a_non_job_id(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("place", ["pending", "lane", "scheduled", "retrying", "active", "held"])
-def test_overlap_skip_skips_a_run_while_the_previous_one_is_unfinished(scene: Scene, place: str) -> None:
+def test_overlap_set_to_skip_skips_a_run_while_the_previous_one_is_unfinished(scene: Scene, place: str) -> None:
     group = encode("LAN", 1)
     definition = replace(LINE, overlap="skip", group=group if place == "lane" else "")
     slot = put(scene, definition)
@@ -222,7 +222,7 @@ def test_overlap_skip_skips_a_run_while_the_previous_one_is_unfinished(scene: Sc
 
 
 @pytest.mark.parametrize("end", ["completed", "dead", "removed", "unheard of"])
-def test_overlap_skip_fires_once_the_previous_run_has_ended(scene: Scene, end: str) -> None:
+def test_overlap_set_to_skip_allows_a_run_once_the_previous_one_has_ended(scene: Scene, end: str) -> None:
     slot = put(scene, replace(LINE, overlap="skip"))
     fire(scene, slot)
     last = entry(scene).history.last_id

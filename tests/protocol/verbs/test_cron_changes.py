@@ -95,7 +95,7 @@ def test_paused_schedule_keeps_its_scheduled_time_but_is_never_due(scene: Scene,
     assert [name for name in scene.dump() if b"wake" not in name] == []
 
 
-def test_pause_run_and_fire_treat_a_wrong_type_record_as_missing(scene: Scene) -> None:
+def test_schedule_with_a_wrong_type_record_cannot_be_paused_run_or_fired(scene: Scene) -> None:
     slot = put(scene)
     record = scene.keys.cron + ":n"
     scene.execute("DEL", record)
@@ -141,7 +141,7 @@ def test_manual_run_honours_the_dedup_key_and_works_for_repeat_schedules(scene: 
     assert waiting(scene) == 2
 
 
-def test_repeat_fire_uses_the_given_payload_only_if_the_template_matches(scene: Scene) -> None:
+def test_firing_a_repeat_schedule_uses_the_given_payload_only_if_the_template_matches(scene: Scene) -> None:
     first = scene.now_ms() - 5
     scene.run(repeat.register(scene.queue, "n", every_ms=HOUR, template=b"t", first_run_ms=first))
 

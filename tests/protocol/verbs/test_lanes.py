@@ -63,7 +63,7 @@ def test_lane_id_rejects_an_invalid_name(text: Any) -> None:
         lanes.lane_id(text)
 
 
-def test_admit_stores_the_first_lane_name_and_requires_a_group_with_it(scene: Scene) -> None:
+def test_admit_keeps_the_first_name_given_to_a_lane_and_rejects_a_name_without_a_lane_id(scene: Scene) -> None:
     for text in ("a", "another"):
         admit = admission.admit(scene.queue, scene.mint(), b"p", group=A, lane_text=text)
         scene.run(admit)
@@ -369,7 +369,7 @@ def test_lane_drain_removes_only_pending_jobs_of_that_lane(scene: Scene) -> None
 
 
 @pytest.mark.parametrize("depth", [6, 7])
-def test_lane_drain_removes_at_most_budget_jobs_per_call(scene: Scene, depth: int) -> None:
+def test_lane_drain_removes_no_more_jobs_per_call_than_its_budget(scene: Scene, depth: int) -> None:
     fill(scene, A, depth)
     step = next(lanes.drain(scene.queue, A, budget=3))
     assert (scene.run(step), scene.run(lanes.depth(scene.queue, A)), ring(scene)) == (3, depth - 3, [A])
@@ -395,7 +395,7 @@ def test_lane_reap_requeues_only_expired_jobs_of_that_lane(scene: Scene) -> None
     assert (scene.snapshot().gactive, ring(scene), scene.tokens()) == ({A: b"1", B: b"1"}, [A], 1)
 
 
-def test_lane_reap_checks_at_most_scan_leases(scene: Scene) -> None:
+def test_lane_reap_checks_no_more_leases_than_its_scan_argument(scene: Scene) -> None:
     of_b, of_a = fill(scene, B, 2), fill(scene, A, 1)
     for _ in range(3):
         claim(scene)
@@ -435,7 +435,7 @@ def test_invalid_lane_id_raises_id_error(name: str, group: Any) -> None:
 
 
 @pytest.mark.parametrize("value", [0, -1, 2**53, 1.0, "1", True])
-def test_limit_weight_budget_and_scan_must_be_positive_integers(value: Any) -> None:
+def test_numeric_arguments_of_lane_verbs_must_be_positive_integers(value: Any) -> None:
     for build in (lanes.limit, lanes.weight):
         with pytest.raises(InvalidInputError):
             build("q", A, value)

@@ -127,7 +127,7 @@ def test_complete_many_that_empties_one_lane_and_unblocks_another_pushes_a_wake(
 
 
 @pytest.mark.parametrize("verb", ["promote", "release", "reap", "sweep"])
-def test_promote_release_reap_and_sweep_return_a_job_to_its_lane(scene: Scene, verb: str) -> None:
+def test_job_returns_to_its_lane_when_promoted_released_reaped_or_swept(scene: Scene, verb: str) -> None:
     (job_id,) = make_active(scene, A)
     if verb == "promote":
         scene.run(jobs.delay(scene.queue, job_id, 1, at_ms=1))

@@ -132,7 +132,7 @@ def test_lane_claim_and_claim_weighted_respect_the_lane_rate(scene: Scene) -> No
     assert scene.run(lanes.claim(scene.queue)) is None
 
 
-def test_expired_lane_pause_is_reported_by_check_queues_and_lane_views(scene: Scene) -> None:
+def test_lane_whose_timed_pause_expired_needs_a_beat_and_is_listed_as_open(scene: Scene) -> None:
     in_lane(scene)
     scene.run(lanes.pause_for(scene.queue, A, 0))
     assert scene.run(check_queues([scene.keys.pending], "w", heartbeat=False, retention=False)) == [(0, QueueNeed.BEAT)]
@@ -191,7 +191,7 @@ def test_audit_clears_the_limit_of_a_lane_emptied_by_an_older_version(scene: Sce
         assert {name.partition(b":")[0] for name in scene.execute("HKEYS", key)} == {B.encode()}
 
 
-def test_claim_returns_rated_claims_only_when_it_used_a_lane_rate(scene: Scene) -> None:
+def test_claim_result_has_the_rated_claims_type_only_if_a_rate_limited_job_was_claimed(scene: Scene) -> None:
     send(scene, "1 0 0", "limited")
     assert type(scene.run(jobs.claim_many(scene.queue, 9))) is not RatedClaims
     first, _ = send(scene, ONE_AN_HOUR, "a", "a")
@@ -201,7 +201,7 @@ def test_claim_returns_rated_claims_only_when_it_used_a_lane_rate(scene: Scene) 
 
 
 @pytest.mark.parametrize("payload", [b"p", b'{"expires_ms":5}'], ids=["live", "expired"])
-def test_refunded_release_returns_only_the_lane_rate_the_job_used(scene: Scene, payload: bytes) -> None:
+def test_releasing_a_job_with_a_refund_gives_back_only_its_share_of_the_lane_rate(scene: Scene, payload: bytes) -> None:
     released, _ = send(scene, f"0 5 {HOUR}", "a", "a")
     scene.execute("HSET", scene.keys.job(released), "payload", payload)
     claims = scene.run(jobs.claim_many(scene.queue, 2))

@@ -35,7 +35,7 @@ def awaited(scene: Scene, **options: object) -> str:
     return job_id
 
 
-def test_in_order_retry_or_put_off_schedules_a_job_without_a_lane(scene: Scene) -> None:
+def test_job_without_a_lane_is_scheduled_normally_despite_the_in_order_option(scene: Scene) -> None:
     failed, put_off = make_active(scene), make_active(scene)
     fail(scene, failed)
     scene.run(jobs.put_off(scene.queue, put_off, 1, delay_ms=HOUR, in_order=True))

@@ -49,7 +49,7 @@ def one(server: Server, queue: str) -> Iterator[OneJob]:
         yield OneJob(conn, queue)
 
 
-def test_stalled_alone_counts_only_solo_or_crashed_runs_and_resets_on_reprocess(one: OneJob) -> None:
+def test_stalled_alone_counter_increases_only_if_the_job_ran_alone_or_crashed(one: OneJob) -> None:
     for _ in range(2):
         assert [one.lapse() for _ in range(3)][-1] == (3, 0, False)
         assert one.lapse("alone") == (4, 1, False)
@@ -63,13 +63,15 @@ def test_job_that_never_runs_alone_still_dies_at_max_stalled(one: OneJob) -> Non
 
 
 @pytest.mark.parametrize("marks", [("stopping",), ("alone", "stopping"), ("stopping", "crashed")])
-def test_stall_marked_stopping_is_not_counted_for_that_run_only(one: OneJob, marks: tuple[str, ...]) -> None:
+def test_marking_a_run_as_stopping_exempts_only_that_run_from_the_stall_count(
+    one: OneJob, marks: tuple[str, ...]
+) -> None:
     assert one.lapse(*marks) == (0, 0, False)
     one.conn.run(jobs.release(one.queue, one.id, one.claim(*marks).token))
     assert one.lapse() == (1, 0, False)
 
 
-def test_plain_sweep_counts_a_stall_marked_stopping(one: OneJob) -> None:
+def test_default_sweep_counts_a_stall_even_if_the_run_was_marked_as_stopping(one: OneJob) -> None:
     one.claim("stopping")
     assert one.conn.run(jobs.sweep(one.queue)).dead == (one.id,)
 

@@ -67,7 +67,7 @@ def test_cancel_removes_the_schedule_and_keeps_its_enqueued_jobs(scene: Scene) -
     assert fire(scene, "n", first + HOUR) == Fired(Firing.LOST, None)
 
 
-def test_due_returns_the_most_overdue_schedules_first_up_to_limit(scene: Scene) -> None:
+def test_due_verb_returns_the_most_overdue_schedules_first_up_to_its_limit(scene: Scene) -> None:
     now = scene.now_ms()
     for name, late in (("b", HOUR), ("a", 3 * HOUR), ("c", 2 * HOUR), ("later", -HOUR)):
         register(scene, name, late_ms=late)
@@ -76,7 +76,7 @@ def test_due_returns_the_most_overdue_schedules_first_up_to_limit(scene: Scene) 
     assert scene.run(repeat.due(scene.queue, now_ms=0)) == ()
 
 
-def test_due_drops_a_schedule_name_without_a_record(scene: Scene) -> None:
+def test_due_verb_drops_a_schedule_name_without_a_record(scene: Scene) -> None:
     scene.execute("ZADD", scene.keys.repeat, 5, "stray")
     assert scene.run(repeat.due(scene.queue, now_ms=9)) == ()
     assert scene.dump() == {}
@@ -259,7 +259,7 @@ def test_unreadable_schedule_is_unscheduled_and_does_not_block_others(scene: Sce
     assert scene.run(jobs.pending_size(scene.queue)) == 0
 
 
-def test_due_skips_a_non_utf8_schedule_name(scene: Scene) -> None:
+def test_due_verb_skips_a_non_utf8_schedule_name(scene: Scene) -> None:
     scene.execute("HSET", scene.keys.repeat.encode() + b":\xff", "every_ms", 5, "template", "t")
     scene.execute("ZADD", scene.keys.repeat, 1, b"\xff")
     good = register(scene, "good")

@@ -32,7 +32,7 @@ def test_heartbeat_registers_the_worker_and_its_info(scene: Scene) -> None:
     assert all(0 <= each.silent_ms <= scene.now_ms() - before for each in seen.values())
 
 
-def test_seen_lists_the_most_recent_worker_first_with_silent_ms(scene: Scene) -> None:
+def test_workers_are_listed_most_recent_first_with_the_time_since_their_heartbeat(scene: Scene) -> None:
     now = scene.now_ms()
     for name, ago in (("b", 5_000), ("a", 90_000), ("c", 20_000)):
         scene.run(workers.beat(scene.queue, name, b"{}"))

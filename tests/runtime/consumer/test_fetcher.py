@@ -14,7 +14,7 @@ from support.servers import Server
 
 
 @pytest.mark.parametrize("lane", [None, lanes.lane_id("acme")])
-async def test_claim_size_is_capped_separately_for_native_scripted_and_lane_claims(
+async def test_maximum_claim_size_depends_on_the_wire_version_and_on_whether_jobs_are_in_lanes(
     server: Server, scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch, lane: str | None
 ) -> None:
     sizes: list[int] = []

@@ -38,7 +38,7 @@ async def serve(
 
 
 @pytest.mark.parametrize("strict", [False, True])
-async def test_process_queues_share_the_pool_size_and_other_queues_get_the_remaining_slots(
+async def test_queues_using_the_process_pool_share_its_slots_and_other_queues_get_the_rest(
     scenes: list[ConsumerScene], strict: bool
 ) -> None:
     worker = SharedConcurrency(SLOTS, strict=strict)

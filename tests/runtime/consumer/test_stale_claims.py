@@ -56,7 +56,7 @@ async def test_running_job_is_not_started_twice_when_the_server_loses_its_claim(
 
 
 @pytest.mark.parametrize("earlier", ["done", "lost", "outdated"])
-def test_reclaimed_job_is_completed_or_postponed_if_its_earlier_run_cannot_continue(earlier: str) -> None:
+def test_job_claimed_again_is_completed_if_its_earlier_run_finished_and_postponed_if_stale(earlier: str) -> None:
     old = ActiveJob(JOB._replace(payload=b"old") if earlier == "outdated" else JOB, 1.0)
     old.lost, old.outcome = earlier == "lost", DONE if earlier == "done" else None
     new, other = ActiveJob(JOB._replace(attempts=2), 6.0), ActiveJob(JOB._replace(id="JOB0000000000b"), 6.0)

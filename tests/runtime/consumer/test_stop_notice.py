@@ -8,7 +8,7 @@ from echomq.runtime.consumer.stop_notice import StopNotice
 from support.consumer_scene import until
 
 
-async def test_active_job_is_marked_stopping_even_if_the_notice_is_closed_before_start(server, queue):
+async def test_stop_notice_marks_active_jobs_as_stopping_even_if_closed_before_it_starts(server, queue):
     async with EchoMQ(server.url) as mq:
         await mq.arun(jobs.enqueue(queue, job_id := mint(), b""))
         held = ActiveJobs(queue, {ActiveJob(await mq.arun(jobs.claim(queue)))}, 30_000)

@@ -65,7 +65,7 @@ async def test_observer_receives_every_job_lifecycle_step_in_order(scene: Consum
     ]
 
 
-async def test_consumer_reports_added_when_it_fires_a_schedule(scene: ConsumerScene) -> None:
+async def test_observer_receives_an_added_step_when_the_consumer_fires_a_schedule(scene: ConsumerScene) -> None:
     steps: list[Step] = []
     async with aconnect(scene.server.url) as conn:
         now_ms = scene.raw.now_ms()

@@ -99,7 +99,7 @@ def test_blocking_subscriber_can_be_iterated_in_a_thread(scene: ConsumerScene) -
     assert [event.job for event in found] == ["J0", "J1", "J2"]
 
 
-def test_steps_convert_to_readable_events_except_duplicates_and_limit_hits() -> None:
+def test_observer_steps_convert_to_parsable_events_except_for_duplicates_and_limit_hits() -> None:
     for step in (
         Added("q", "J", Admission.ADMITTED),
         Added("q", "J", Admission.SCHEDULED),
@@ -114,6 +114,6 @@ def test_steps_convert_to_readable_events_except_duplicates_and_limit_hits() -> 
     assert event_of(LimitHit("q", Idle.RATE)) is None
 
 
-def test_events_rejects_a_url_in_place_of_a_connector() -> None:
+def test_events_function_rejects_a_url_in_place_of_a_connector() -> None:
     with pytest.raises(InvalidInputError, match="connector"):
         events("valkey://localhost", "q")  # type: ignore[call-overload]  (the mistake that is refused)

@@ -291,7 +291,9 @@ async def test_unreadable_outbox_does_not_block_parent_death_reports(scene: Cons
     scene.raw.execute("DEL", scene.key("flow:outbox"))
 
 
-async def test_report_sends_no_commands_without_observers(scene: ConsumerScene, other: ConsumerScene) -> None:
+async def test_reporting_parent_deaths_sends_no_commands_if_there_are_no_observers(
+    scene: ConsumerScene, other: ConsumerScene
+) -> None:
     for queue in (scene.queue, other.queue):
         await add(scene, queue, scene.queue)
     spent: list[int] = []

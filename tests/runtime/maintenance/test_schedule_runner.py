@@ -273,7 +273,7 @@ async def test_long_catch_up_fires_in_batches(scene: ConsumerScene) -> None:
     assert slots(scene) == [first + n * HOUR for n in range(20, 150)]
 
 
-async def test_after_end_schedule_fires_the_next_run_without_polling(scene: ConsumerScene) -> None:
+async def test_schedule_with_after_end_set_fires_its_next_run_without_polling(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=60_000), aconnect(scene.server.url) as conn:
         await put(conn, scene, hourly(every_ms=5, after_end=True, max_runs=20), scene.raw.now_ms())
         await until(lambda: scene.completed() == 20, "all runs")  # polling for their ends would take 100 s
@@ -290,7 +290,9 @@ async def test_repeat_schedule_recovers_after_a_forward_clock_jump_is_corrected(
     assert scene.raw.execute("HGET", scene.key("repeat:n"), "ran_ahead") == f"{leapt} {leapt}".encode()
 
 
-async def test_repeat_schedule_records_its_gap_and_skips_times_that_already_ran(scene: ConsumerScene) -> None:
+async def test_late_repeat_schedule_records_the_missed_span_and_skips_times_that_already_ran(
+    scene: ConsumerScene,
+) -> None:
     now = scene.raw.now_ms()
     for name in "ab":
         scene.recur(name, HOUR, now - 3 * HOUR, template=TEMPLATE.decode())

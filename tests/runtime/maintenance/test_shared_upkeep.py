@@ -78,7 +78,7 @@ async def test_heartbeat_is_still_sent_when_a_beat_is_skipped(scene: ConsumerSce
         assert scene.transitions() == before + 1
 
 
-async def test_workers_defer_upkeep_at_most_one_beat_and_the_announcer_goes_first(scene: ConsumerScene) -> None:
+async def test_announcement_defers_upkeep_by_at_most_one_beat_and_least_for_its_sender(scene: ConsumerScene) -> None:
     loop = asyncio.get_running_loop()
     first, *others = (SharedUpkeep(scene.queue, (), f"worker {n}", MINUTE) for n in range(50))
     first.is_subscribed = True

@@ -160,7 +160,7 @@ async def test_metronome_promotes_due_jobs_and_recovers_stalled_jobs(scene: Cons
         await until(lambda: sum(each.tally.completed for each in consumers) == 1)
 
 
-async def test_scheduled_job_runs_when_only_a_consumer_claim_reveals_its_due_time(scene: ConsumerScene) -> None:
+async def test_job_scheduled_without_a_wake_runs_once_a_claim_returns_its_due_time(scene: ConsumerScene) -> None:
     async with pool(scene, 1) as (first,):
         await all_idle([first])
         scene.schedule(scene.raw.now_ms() + 200, token=False)

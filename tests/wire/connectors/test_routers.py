@@ -111,7 +111,7 @@ async def test_calls_for_a_migrating_queue_wait_in_order_without_blocking_other_
         assert await several_keys == [1]
 
 
-async def test_zero_patience_fails_only_the_migrating_queue_and_follows_a_moved_one(
+async def test_with_patience_set_to_0_calls_to_a_queue_fail_only_while_it_is_migrating(
     cluster: ClusterServers,
 ) -> None:
     neighbour = cluster.queue_on(cluster.primary_of("hasty"))

@@ -100,7 +100,7 @@ def test_deleted_socket_is_recreated_on_next_use(home: Path, source: EmbeddedSou
     assert call(home, "PING") == b"PONG"
 
 
-def test_durable_sets_appendfsync_always_on_an_already_running_server(home: Path, source: EmbeddedSource) -> None:
+def test_durable_option_switches_a_running_server_to_appendfsync_always(home: Path, source: EmbeddedSource) -> None:
     source.prepare()
     assert call(home, "CONFIG", "GET", "appendfsync")[1] == b"everysec"
     careful = EmbeddedSource(home, durable=True)
@@ -233,7 +233,7 @@ def test_the_folder_is_logged_once(home: Path, caplog: pytest.LogCaptureFixture)
     assert [record.getMessage() for record in caplog.records].count(f"embedded server: using the folder {home}") == 1
 
 
-def test_locked_folder_without_a_reachable_server_error_suggests_another_machine(home: Path) -> None:
+def test_error_suggests_another_machine_if_the_folder_is_locked_but_no_server_answers(home: Path) -> None:
     """As with a folder on a network share whose server runs on another machine."""
     home.mkdir(mode=0o700)
     (home / "data").mkdir(mode=0o700)

@@ -83,7 +83,7 @@ def test_parent_of_a_deleted_child_cannot_be_retried(scene: Scene, marked: bool)
     assert (type(refusal), refusal.reply) == (StateError, f"EMQSTATE {root.children[0].id} is a deleted child")
 
 
-def test_parent_can_be_retried_when_the_child_error_text_is_just_removed(scene: Scene) -> None:
+def test_child_whose_error_is_the_word_removed_is_not_mistaken_for_a_deleted_child(scene: Scene) -> None:
     child = node(scene)
     root = begun(scene, child)
     die(scene, child, "removed")

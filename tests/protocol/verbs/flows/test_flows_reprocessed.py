@@ -134,7 +134,7 @@ def test_removing_a_dead_child_fails_its_retried_parent(scene: Scene, other: Sce
 
 
 @pytest.mark.parametrize("end", ["done", *OnDeath])
-def test_offer_delivers_a_notice_that_the_parent_has_not_recorded(
+def test_offer_verb_delivers_a_notice_that_the_parent_has_not_recorded(
     scene: Scene, other: Scene, end: str | OnDeath
 ) -> None:
     child = node(other, dies=end if isinstance(end, OnDeath) else OnDeath.FAIL_PARENT)
@@ -146,7 +146,7 @@ def test_offer_delivers_a_notice_that_the_parent_has_not_recorded(
         assert state(scene, root) is (State.DEAD if end is OnDeath.FAIL_PARENT else State.PENDING)
 
 
-def test_offer_returns_the_death_notice_relayed_to_the_next_parent(scene: Scene, other: Scene, third: Scene) -> None:
+def test_offer_verb_returns_the_death_notice_for_the_grandparent(scene: Scene, other: Scene, third: Scene) -> None:
     leaf = node(third)
     middle = node(other, leaf)
     begun(scene, middle, at=third)

@@ -220,7 +220,9 @@ def test_child_id_taken_mid_add_raises_and_leaves_the_parent_waiting(scene: Scen
         assert [key for key in scene.dump() if root.id.encode() in key] == []
 
 
-def test_job_that_took_a_child_id_and_completed_counts_when_the_add_resumes(scene: Scene, other: Scene) -> None:
+def test_re_adding_a_partly_added_flow_treats_a_completed_job_with_a_child_id_as_that_child(
+    scene: Scene, other: Scene
+) -> None:
     for queue_scene in (scene, other):
         child = node(queue_scene)
         root = node(scene, child, node(other))

@@ -176,7 +176,7 @@ def test_scheduling_pushes_a_wake_only_for_a_new_earliest_job(scene: Scene) -> N
     assert pushed(lambda: scene.run(retry)) == 1
 
 
-def test_release_reap_sweep_and_promote_each_push_a_wake(scene: Scene) -> None:
+def test_every_verb_that_makes_a_job_pending_again_pushes_a_wake(scene: Scene) -> None:
     (job_id,) = fill(scene, 1)
     scene.run(jobs.claim(scene.queue))
     scene.drop_tokens()
@@ -208,13 +208,13 @@ def test_claim_deletes_wakes_only_when_it_returns_no_jobs(
     assert scene.tokens() == 0
 
 
-def test_full_claim_reports_no_idle_reason(scene: Scene) -> None:
+def test_claim_that_gets_all_requested_jobs_reports_no_idle_reason(scene: Scene) -> None:
     fill(scene, 3)
     assert scene.run(jobs.claim_many(scene.queue, 2)).idle is None
 
 
 @pytest.mark.parametrize("value", ["1", "0", "", "no"])
-def test_claim_on_a_paused_queue_returns_no_jobs_and_idle_paused(scene: Scene, value: str) -> None:
+def test_claim_on_a_paused_queue_returns_no_jobs_and_reports_the_pause(scene: Scene, value: str) -> None:
     (job_id,) = fill(scene, 1)
     scene.execute("HSET", scene.keys.meta, "paused", value)
     claims = scene.run(jobs.claim_many(scene.queue, 5))

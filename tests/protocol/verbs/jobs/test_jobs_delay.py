@@ -86,7 +86,7 @@ def test_job_is_never_promoted_before_its_due_time(scene: Scene) -> None:
         assert before <= at_ms
 
 
-def test_promote_moves_at_most_batch_jobs_earliest_first(scene: Scene) -> None:
+def test_promote_moves_the_earliest_jobs_up_to_the_batch_size(scene: Scene) -> None:
     ids = scene.minter.mint_many(7)
     for i, job_id in enumerate(reversed(ids)):
         scene.run(jobs.enqueue_at(scene.queue, job_id, b"p", at_ms=i))
@@ -228,7 +228,7 @@ def test_an_unknown_mode_is_refused(scene: Scene, verb: str, index: int, mode: s
 
 
 @pytest.mark.parametrize(("verb", "mode"), [("schedule", 2), ("reschedule", 1), ("delay", 2)])
-def test_arguments_are_validated_in_order_mode_due_time_id_token(scene: Scene, verb: str, mode: int) -> None:
+def test_mode_is_validated_first_then_due_time_then_job_id_then_token(scene: Scene, verb: str, mode: int) -> None:
     call, due, text = timed_calls(scene)[verb]
     wrong: dict[int, str | int] = {mode: "on", due: "x", 0: scene.minter.mint("ORD")}
     if verb == "delay":

@@ -170,7 +170,7 @@ def test_state_reflects_the_set_that_contains_the_job(scene: Scene) -> None:
     assert state() is State.DEAD
 
 
-def test_metrics_row_returns_all_fields_of_the_job(scene: Scene) -> None:
+def test_reading_a_job_row_returns_all_its_fields(scene: Scene) -> None:
     job_id = scene.mint()
     assert scene.run(metrics.row(scene.queue, job_id)) == {}
     scene.run(jobs.enqueue(scene.queue, job_id, b"\xff\0"))

@@ -93,7 +93,7 @@ def test_retry_of_a_requeued_job_at_max_attempts_makes_it_dead(scene: Scene, gro
 
 @groups
 @pytest.mark.parametrize("verb", ["extend", "delay", "release"])
-def test_extend_delay_and_release_reject_a_requeued_job(scene: Scene, verb: str, group: str) -> None:
+def test_requeued_job_cannot_be_extended_delayed_or_released(scene: Scene, verb: str, group: str) -> None:
     job_id = lost(scene, "pending", group)
     refusal = scene.refusal(verb_call(verb, scene.queue, job_id))
     assert isinstance(refusal, StateError)

@@ -91,7 +91,7 @@ def test_sweep_makes_a_job_already_above_max_stalled_dead(scene: Scene) -> None:
     assert scene.row(job_id)[b"stalled"] == b"8"
 
 
-def test_sweep_takes_at_most_limit_jobs_oldest_expiry_first(scene: Scene) -> None:
+def test_sweep_recovers_the_longest_expired_jobs_up_to_its_limit(scene: Scene) -> None:
     ids = held(scene, 5)
     scene.lapse(*reversed(ids))
     swept = scene.run(jobs.sweep(scene.queue, max_stalled=9, limit=2))
