@@ -36,7 +36,7 @@ class Done(Record, Outcome, frozen=True):
 
 
 class Forwarded(Done, frozen=True):
-    """The job is a callback that was only forwarded to its own queue, so it doesn't use this queue's rate limit."""
+    """The job is a callback that was forwarded to another queue, not run, so it doesn't count towards a rate limit."""
 
 
 @dataclass(frozen=True, slots=True)
