@@ -177,7 +177,9 @@ def test_worker_load_failure_shows_on_the_overview_job_and_workers_pages(mq: Ech
         assert "No <b>weights" in show(mq, page).text
 
 
-def test_changed_copy_keeps_the_lane_meta_and_unedited_arguments(mq: EchoMQ, queue: str, send: Any) -> None:
+def test_resending_with_edited_arguments_keeps_lane_and_meta_and_other_arguments(
+    mq: EchoMQ, queue: str, send: Any
+) -> None:
     odd = "</textarea>\x7f\x9b\u202e\u00e9"
     job = send.options(lane="acme", meta={"by": "me"}).enqueue("ada", card=odd)
     kill_next(mq, "Refused")

@@ -236,9 +236,7 @@ def test_exception_in_result_list_applies_only_to_the_matching_job(mq: EchoMQ, q
 @KINDS
 @pytest.mark.parametrize("codec", [None, Zipped()])
 @pytest.mark.parametrize("source", ["sent", "previous"])
-async def test_halved_calls_get_fresh_arguments_after_the_function_mutates_them(
-    server, queue, kind, codec, source
-) -> None:
+async def test_failed_batch_is_retried_in_halves_with_unmutated_arguments(server, queue, kind, codec, source) -> None:
     def plain(rows, *, marks):
         assert [job.args[0] for job in current_jobs()] == rows
         marks.append("seen")

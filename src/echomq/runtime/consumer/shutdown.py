@@ -1,8 +1,8 @@
-"""Graceful shutdown: running jobs get a grace period, then are cancelled and released. Jobs in threads go last.
+"""Graceful shutdown: running jobs get a grace period, and are then cancelled and released to their queue.
 
-The final settlements are tried for `SIGN_OFF_S`, and then the leases are left to expire. Jobs in threads are released
-at most halfway through that time. So even without a server, a shutdown ends at most `CANCEL_S + SIGN_OFF_S` after its
-grace period.
+Cancelled coroutines get `CANCEL_S` to clean up. The consumer then has `SIGN_OFF_S` to settle its jobs, after which
+their leases are left to expire. Jobs in threads are released last, no later than halfway through `SIGN_OFF_S`. So even
+without a server, a shutdown ends at most `CANCEL_S + SIGN_OFF_S` after its grace period.
 """
 
 from __future__ import annotations
