@@ -210,9 +210,9 @@ class _DrainWorker(Worker):
         """
         return {} if self._concurrency == 1 else super()._batch_capacities()
 
-    async def _sync_schedules(self, stack: AsyncExitStack, schedules: ScheduleSync, who: WorkerIdentity) -> None:
+    async def _sync_schedules(self, stack: AsyncExitStack, schedules: ScheduleSync, identity: WorkerIdentity) -> None:
         if self._schedules:
-            await super()._sync_schedules(stack, schedules, who)
+            await super()._sync_schedules(stack, schedules, identity)
 
 
 async def run_all(
