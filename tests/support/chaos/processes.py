@@ -26,6 +26,7 @@ class AppProcess:
     def __init__(self, name: str, folder: Path, environment: Mapping[str, str], process_group: int) -> None:
         self.name, self._folder, self._process_group = name, folder, process_group
         self._environment = os.environ | environment | {"PYTHONPATH": os.pathsep.join(sys.path), "CHAOS_NAME": name}
+        self._environment.pop("PYTHONDONTWRITEBYTECODE", None)  # or every new job process compiles its imports again
         self._journal = Journal(folder)
         self._starts = 0
         self.start()
