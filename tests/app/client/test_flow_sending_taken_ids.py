@@ -163,6 +163,27 @@ def test_jobs_that_a_worker_added_for_a_stalled_sender_do_not_count_as_other_job
     assert (sorted(app.ran), rows_in(app, server)) == (["a", "b", "c"], [])
 
 
+@pytest.mark.parametrize("is_root_added", [False, True])
+def test_child_whose_id_is_taken_in_another_hash_slot_of_a_cluster(cluster, queue, monkeypatch, is_root_added):
+    with EchoMQ(cluster.url, default_queue=queue) as mq:
+        parent = mq.job(name="parent")(lambda given: given)
+        child = mq.job(name="child", queue=f"{queue}-other")(lambda text: text)
+        _, taken, _ = freeze_ids(monkeypatch, wall_clock_ms() - 1_000)
+        (root,), _ = send_and_interrupt(
+            SimpleNamespace(mq=mq),
+            [flow(parent.s(results()), [child.s("mine")])],
+            "flow_add_rest" if is_root_added else "flow_id_conflicts",
+            child.options(id=taken).s("other").enqueue,
+        )
+        burst(mq)
+        assert mq.handle(taken, queue=child.queue).get(0) == "other"
+        job = mq.handle(root.id, queue=queue)
+        if is_root_added:
+            assert (job.state(), job.info().error) == (State.DEAD, f"child {taken} failed: {REASON}")
+        else:
+            assert job.get(0) == ["mine"]
+
+
 def test_flow_is_refused_if_every_new_id_is_taken(app, server, queue, monkeypatch):
     take_id(server, queue, taken := mint(), "completed")
     monkeypatch.setattr(flow_sending, "minter", SimpleNamespace(mint_many=lambda _: [mint(), taken]))
