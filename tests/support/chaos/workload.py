@@ -30,8 +30,8 @@ _AFOLLOW = {"story": streams.alisten, "batch": batches.acollect}
 """What a producer does with each send of these kinds, while it goes on sending."""
 _SENDERS = 5
 """Threads or tasks of a producer."""
-_RATE = 8 if os.environ.get("CHAOS_FAULTS") == "collisions" else 12
-"""Sends a second of each. Outages block a sender for about a third of the time, so both modes have a similar load."""
+_RATE = 12
+"""Sends a second of each."""
 _ALL = CatchUp.all(1000)
 
 
