@@ -9,7 +9,6 @@ local wrong = check_shape('EMQ.ENQUEUE', 2, 2)
 if wrong then return wrong end
 -- @include check_job_id
 -- @include id_is_taken
--- @include wake
 local refused = check_job_id(ARGV[1])
 if refused then return refused end
 if id_is_taken(ARGV[1]) then return 0 end
