@@ -1,7 +1,7 @@
 # EchoMQ for Python. Needs only make and Python 3.11 or newer; everything else goes into build/.
 # Another Python than the first that is found: make PYTHON=/path/to/python3 test
 
-.PHONY: help demo dash docs test test-slow test-all test-windows check pins bench chaos native native-check differential storm fuzz dist clean
+.PHONY: help demo dash docs test test-slow test-all test-windows check pins bench chaos faults native native-check differential storm fuzz dist clean
 # The targets share build/venv.
 .NOTPARALLEL:
 
@@ -29,6 +29,7 @@ help:
 	@echo "make pins    renew pins.txt, the versions of the tools and libraries that make installs"
 	@echo "make bench   the speed of this tree beside other job queues; bench/README.md has its options"
 	@echo "make chaos MINUTES=10 [ON=server|sentinel|cluster] [FAULTS=collisions] [SEED=]   random faults, then a count of every job"
+	@echo "make faults [ONLY=plain,chain]      fail every writing command of each scenario in turn, on simulated time"
 	@echo "make native  compile the server module into src/echomq/wire/native (CC names the compiler)"
 	@echo "make differential SEQUENCES=10000   random calls on both wires: every reply and key the same"
 	@echo "make storm COMMANDS=1000000         random commands, hostile ones too, at a server that has to stay sound"
@@ -80,6 +81,12 @@ chaos:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv test
 	@PYTHONPATH=tests build/venv/bin/python -m support.chaos --minutes $(MINUTES) --on $(ON) --faults $(FAULTS) \
 		$(if $(SEED),--seed $(SEED))
+
+# ONLY=plain,chain  REPLAY=110:no_reply  SEED=1  WIDE=1: see tests/support/faults/README.md
+faults:
+	@PYTHON="$(PYTHON)" sh .ci/venv build/venv test
+	@sh .ci/faults $(if $(ONLY),--only $(ONLY)) $(if $(REPLAY),--replay $(REPLAY)) $(if $(SEED),--seed $(SEED)) \
+		$(if $(WIDE),--wide)
 
 native:
 	@sh native/build

@@ -11,6 +11,7 @@ import hiredis
 
 from echomq.protocol.keys import keys, queue_of
 from support.proxy import Proxy
+from support.raw import RawClient
 from support.servers import Server
 
 OTHER_STATES = ("waiting", "completed")
@@ -18,15 +19,19 @@ _ID = re.compile(rb"JOB\w{11}")
 _NAME = re.compile(rb'\{"v":1,"job":("[^"]*")')
 
 
-def take_id(server: Server, queue: str, job_id: str, state: str) -> None:
+def store_other_job(client: RawClient, queue: str, job_id: str, state: str) -> None:
     """Store another job under this id. It waits for a distant time, or has completed and left only its result."""
     k = keys(queue)
+    if state == "completed":
+        client.execute("SET", k.subkey(job_id, "result"), '"the other result"', "EX", 3_600)
+    else:
+        client.execute("HSET", k.job(job_id), "state", "scheduled", "attempts", 0, "payload", "the other job")
+        client.execute("ZADD", k.schedule, 2**45, job_id)
+
+
+def take_id(server: Server, queue: str, job_id: str, state: str) -> None:
     with server.client() as client:
-        if state == "completed":
-            client.execute("SET", k.subkey(job_id, "result"), '"the other result"', "EX", 3_600)
-        else:
-            client.execute("HSET", k.job(job_id), "state", "scheduled", "attempts", 0, "payload", "the other job")
-            client.execute("ZADD", k.schedule, 2**45, job_id)
+        store_other_job(client, queue, job_id, state)
 
 
 class CollidingProxy(Proxy):

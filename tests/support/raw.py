@@ -22,7 +22,7 @@ class ReplyError(Exception):
 class RawClient:
     """One connection, RESP2, bytes as they come."""
 
-    def __init__(self, address: str | tuple[str, int], timeout: float = 60.0) -> None:
+    def __init__(self, address: str | tuple[str, int], timeout: float | None = 60.0) -> None:
         family = socket.AF_UNIX if isinstance(address, str) else socket.AF_INET
         self._socket = socket.socket(family, socket.SOCK_STREAM)
         self._socket.settimeout(timeout)

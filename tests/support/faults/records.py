@@ -1,0 +1,79 @@
+"""The values that the sweep and the simulation exchange."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum, auto
+from typing import NamedTuple
+
+
+class Fault(StrEnum):
+    """What happens to one command. README.md describes each fault."""
+
+    NO_REQUEST = auto()
+    NO_REPLY = auto()
+    SILENCE = auto()
+    AWAY = auto()
+    PAUSE = auto()
+    LATE = auto()
+    DIE_BEFORE = auto()
+    DIE_AFTER = auto()
+    OOM = auto()
+    READONLY = auto()
+    LOADING = auto()
+    ID_WAITING = auto()
+    ID_COMPLETED = auto()
+
+
+TAKEN_ID = (Fault.ID_WAITING, Fault.ID_COMPLETED)
+
+
+class Command(NamedTuple):
+    number: int
+    process: str
+    name: str
+    """The name of the script, or else of the plain command."""
+    queue: str
+    checksum: int
+    """Covers the time, the sender and all bytes of this command and of every earlier one."""
+
+    def __str__(self) -> str:
+        return f"{self.process} {self.name} {self.queue}".rstrip()
+
+
+@dataclass(frozen=True)
+class Injection:
+    """One fault at one command."""
+
+    command: Command
+    fault: Fault
+    taken: tuple[str, str] | None = None
+    """For a taken id, the queue and the id."""
+
+    def __str__(self) -> str:
+        return f"{self.command.number}:{self.fault}" + (f":{self.taken[1]}" if self.taken else "")
+
+
+@dataclass(frozen=True)
+class Problem:
+    text: str
+    is_fatal: bool = False
+    """Whether no entry of `accepted.py` may excuse the problem, as for a job that is lost or never ends."""
+
+
+@dataclass(frozen=True)
+class Request:
+    scenario: str
+    injection: Injection | None = None
+    seed: int = 0
+    wide: bool = False
+    verbose: bool = False
+
+
+@dataclass(frozen=True)
+class Outcome:
+    problems: tuple[Problem, ...]
+    checksum: int = 0
+    """The checksum of the last command."""
+    injections: tuple[Injection, ...] = ()
+    """After a run without a fault, the faults to try."""

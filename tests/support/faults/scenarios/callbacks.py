@@ -1,0 +1,65 @@
+"""Callbacks, in their job's queue and in another."""
+
+import asyncio
+
+from echomq import Failure, Success
+from echomq.errors import JobCancelled, JobFailed
+from support.faults.scenarios import scenario, variants
+
+
+def define_callbacks(world):
+    @world.job()
+    async def notify(outcome: Success | Failure) -> None:
+        world.record(f"notify {outcome.args[0]}{outcome.attempt}")
+
+    @world.job()
+    async def clean_up(outcome: Failure) -> None:
+        world.record(f"clean up {outcome.args[0]}")
+
+
+@variants(callback={}, callback_across={"queue": "b"}, callback_across_no_result={"queue": "b", "result_ttl": 0})
+def on_success(world, options):
+    define_callbacks(world)
+    world.start_workers()
+    sent = world.call(lambda app: app.say.options(on_success=app.notify.options(**options)).enqueue("x"))
+    world.expect("x", "notify x1", sent=sent, result="x")
+
+
+@scenario
+def on_failure_and_dead(world):
+    def send(app):
+        return app.flaky.options(max_attempts=2, on_failure=app.notify, on_dead=app.clean_up).enqueue("x", 9)
+
+    define_callbacks(world)
+    world.start_workers()
+    world.expect("x1", "x2", sent=world.call(send), result=JobFailed, dead=1)
+    if world.effects:
+        world.expect("notify x1", "notify x2", "clean up x")
+
+
+@scenario
+def on_dead_of_cancelled(world):
+    def send(app):
+        return app.say.options(on_dead=app.clean_up.options(queue="b")).after(hours=1).enqueue("x")
+
+    define_callbacks(world)
+    world.start_workers()
+    job = world.without_faults(send)
+    world.retry(lambda app: app.mq.cancel(job.id))
+    world.expect("clean up x", dead=1)
+
+
+@scenario
+def cancel_running(world):
+    @world.job(on_dead="clean_up")
+    async def endless(tag: str) -> None:
+        world.record(tag)
+        await asyncio.sleep(3600)
+
+    define_callbacks(world)
+    world.start_workers()
+    job = world.without_faults(lambda app: app.endless.enqueue("x"))
+    world.until(world.tags, "the job does not start")
+    world.retry(lambda app: app.mq.cancel(job.id))
+    world.expect("x", "clean up x", dead=1)
+    world.check(isinstance(world.without_faults(lambda _: job.get(0)), JobCancelled), "the job is not cancelled")

@@ -1,0 +1,44 @@
+"""What an operator does."""
+
+import echomq
+from echomq import chain
+from echomq.cli.queue_copy import QueueCopy
+from echomq.protocol.keys import keys
+from support.faults.scenarios import scenario
+
+
+@scenario
+def pause_and_resume(world):
+    world.start_workers()
+    world.retry(lambda app: app.mq.queue("a").pause())
+    world.without_faults(lambda app: app.say.after(seconds=2).enqueue("x"))
+    world.retry(lambda app: app.mq.queue("a").resume())
+    world.wait_for_fault()
+    if world.without_faults(lambda app: app.mq.queue("a").info().paused):
+        world.check(False, "a confirmed call was undone: the queue is paused")
+        world.without_faults(lambda app: app.mq.queue("a").resume())
+    world.expect("x")
+
+
+@scenario
+def copy(world):
+    """`echomq copy` from database 1 to database 0. After a failure, the operator does as moving.md says."""
+
+    def transfer(app):
+        source, destination = (echomq.connect(f"unix:///simulated/copy?db={db}", lease_node=False) for db in (1, 0))
+        copies.append(QueueCopy(source, destination, (), "", lambda *_: None))
+        copies[-1].check(restart=True)
+        copies[-1].run()
+
+    copies, markers = [], [keys(queue).copying for queue in "ab"]
+    world.without_faults(lambda app: chain(app.say.options(lane="l").s("x"), app.say_in_b.s("y")).enqueue())
+    world.raw.execute("SWAPDB", 0, 1)
+    if not world.call(transfer).confirmed:
+        if copies and "the copy is complete" in copies[-1].advice():
+            world.raw.execute("DEL", *markers)
+        else:
+            world.retry(transfer)
+    world.wait_for_fault()
+    world.check(not world.raw.execute("DEL", *markers), "a confirmed call was undone: the copy is marked as incomplete")
+    world.start_workers(1)
+    world.expect("x", "y")

@@ -1,0 +1,1 @@
+"""Runs one scenario on simulated time, against a real server."""
