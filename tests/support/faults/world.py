@@ -44,6 +44,7 @@ class World:
         self.raw = server.client
         self.effects: list[Effect] = []
         self.problems: list[Problem] = []
+        self.log: list[logging.LogRecord] = []
         self._fleet = Fleet(lambda error: self.check(False, f"a worker exited with {type(error).__name__}"))
         self.network = Network(server, request, self._fleet.restart)
         self._taken = request.injection and request.injection.taken
@@ -210,7 +211,7 @@ class World:
 
 
 class _LogHandler(logging.Handler):
-    """Traces every log line, and reports those of asyncio, such as an exception that nobody retrieved."""
+    """Keeps and traces the log. A line from asyncio, as for an exception that nobody retrieved, is a problem."""
 
     def __init__(self, world: World) -> None:
         super().__init__()
@@ -218,8 +219,10 @@ class _LogHandler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         text = self.format(record)
+        self._world.log.append(record)
         self._world.network.trace("LOG %s %s %s", scheduler.current_process().name, record.levelname, text)
         self._world.check(record.name != "asyncio", f"asyncio logged: {text}")
+        self._world.check(not text.endswith(": "), f"a log line lacks its reason: {text}")
 
 
 def run(scenario: Callable[[World], None], request: Request, socket_path: str) -> Outcome:

@@ -262,7 +262,8 @@ class Settler:
             active for active in self.waiting if active.unanswered and isinstance(active.outcome, Retry | Bury)
         ]:
             try:
-                read_counters = read_fields(self._queue, check_job(active.job.id), ("attempts", "failures", "state"))
+                fields = ("attempts", "failures", "state", "stalled")
+                read_counters = read_fields(self._queue, check_job(active.job.id), fields)
                 self._confirm_if_counted(active, await conn.run(read_counters))
             except ServerError as error:
                 if error.passes or refusal_of(error) in _WRONG_NODE:
@@ -274,11 +275,16 @@ class Settler:
 
     def _confirm_if_counted(self, active: ActiveJob, counters: tuple[bytes | None, ...]) -> None:
         active.unanswered = False
-        attempts, failures, state = counters
-        counted = (failures or b"0") != b"%d" % active.job.failures
-        if counted or attempts != active.job.token.encode():
+        attempts, failures, state, stalled = counters
+        is_counted = (failures or b"0") != b"%d" % active.job.failures
+        is_last_claim = attempts == active.job.token.encode()
+        # Retrying a dead job makes it pending and clears its counters, whereas an expired lease counts a stall. Sending
+        # the settlement again would make the retried job dead once more.
+        was_retried = state == b"pending" and stalled is None
+        if is_counted or was_retried or not is_last_claim:
             self.waiting.remove(active)
-            self._confirmed(active, RetryReply.DEAD if state == b"dead" else RetryReply.SCHEDULED)
+            # After a later claim, the row's state is that claim's outcome, which its own worker reports.
+            self._confirmed(active, RetryReply.DEAD if state == b"dead" and is_last_claim else RetryReply.SCHEDULED)
 
     def _call(self, active: ActiveJob) -> Call[Any]:
         job, outcome = active.job, active.outcome

@@ -196,7 +196,8 @@ class Chores:
                 if self._heartbeat is not None and self._beats:
                     await conn.run(self._heartbeat.unregister())
         except (EchoMQError, TimeoutError) as error:
-            log.info("queue %s: could not unregister the worker: %s", self._queue, one_line(error))
+            reason = one_line(error) or f"timed out after {SIGN_OFF_S:g} s"
+            log.info("queue %s: could not unregister the worker: %s", self._queue, reason)
             await self.cancel()
 
     # The work on schedules is done in steps, so that the other chores get their turn in between.

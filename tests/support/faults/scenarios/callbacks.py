@@ -35,6 +35,9 @@ def on_failure_and_dead(world):
     world.expect("x1", "x2", sent=world.call(send), result=JobFailed, dead=1)
     if world.effects:
         world.expect("notify x1", "notify x2", "clean up x")
+    outcomes = [getattr(record, "outcome", None) for record in world.log]
+    world.check("cancelled" not in outcomes, "a failed attempt was logged as cancelled")
+    world.check(outcomes.count("dead") <= 1, "the death was logged twice")
 
 
 @scenario

@@ -1,7 +1,7 @@
 """What an operator does."""
 
 import echomq
-from echomq import chain
+from echomq import Discard, chain
 from echomq.cli.queue_copy import QueueCopy
 from echomq.protocol.keys import keys
 from support.faults.scenarios import scenario
@@ -18,6 +18,23 @@ def pause_and_resume(world):
         world.check(False, "a confirmed call was undone: the queue is paused")
         world.without_faults(lambda app: app.mq.queue("a").resume())
     world.expect("x")
+
+
+@scenario
+def retry_dead(world):
+    @world.job()
+    def export() -> None:
+        world.record("success" if is_repaired else "failure")
+        if not is_repaired:
+            raise Discard("broken")
+
+    is_repaired = False
+    world.start_workers(1)
+    job = world.without_faults(lambda app: app.export.enqueue())
+    world.until(lambda: world.without_faults(lambda _: job.state()) == "dead", "the job does not die", 0.25)
+    is_repaired = True
+    world.retry(lambda app: app.mq.inspect.jobs(state="dead").retry())
+    world.expect("failure", "success")
 
 
 @scenario
