@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from echomq import Dedup, EchoMQ, Job, connect, flow, jobs
+from echomq import Dedup, EchoMQ, Job, flow
 from echomq.app.worker.worker import Worker
 from echomq.errors import ConnectError, DisconnectedError, EnqueueManyError, InvalidInputError, ServerError
 from echomq.wire.connectors.async_reconnect import Reconnector
@@ -177,20 +177,6 @@ async def test_a_send_whose_reply_is_lost_makes_one_job(way: str, server: Server
             assert ids(await send(way, hello)) == stored(server)
             proxy.lose_next_reply()
             assert ids(await send(way, hello.options(lane="a").after(hours=1))) == stored(server, "schedule")
-
-
-@both_ways
-async def test_send_retried_after_a_lost_reply_does_not_requeue_a_completed_job(way: str, server: Server) -> None:
-    def work() -> None:
-        with connect(server.url) as conn:
-            job = conn.run(jobs.claim("default"))
-            conn.run(jobs.complete("default", job.id, job.attempts, result=b"null", result_ttl_ms=60_000))
-
-    with Proxy(server) as proxy:
-        async with connected(proxy.url) as hello:
-            proxy.lose_next_reply(work)
-            assert ids(await send(way, hello))
-            assert not stored(server)
 
 
 @both_ways

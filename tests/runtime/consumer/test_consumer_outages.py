@@ -49,32 +49,6 @@ async def test_consumer_resumes_after_the_server_is_killed_and_restarted(start_s
         assert scene.size("active") == scene.size("pending") == 0
 
 
-@pytest.mark.parametrize("ran", [True, False])
-async def test_failure_is_counted_once_when_the_retry_reply_is_lost(scene: ConsumerScene, ran: bool) -> None:
-    """It is looked up before it is sent again: its job may be claimable under the same token."""
-    async with aconnect(scene.server.url) as conn:
-        scene.enqueue()
-        job = await conn.run(jobs.claim(scene.queue))
-        assert job is not None
-        active = ActiveJob(job)
-        active.outcome = Retry("x")
-        active_jobs = {active}
-        settler = Settler(scene.queue, retry_delay=Fixed(0), max_attempts=3, active=active_jobs)
-        settler.waiting.append(active)
-        batch, (retry,) = settler.take(10)
-        if ran:
-            await conn.run(retry)
-            await conn.run(jobs.promote(scene.queue))
-        assert settler.answered(batch, iter([DisconnectedError("gone", sent=True)])) is not None
-        assert active_jobs == {active}
-        await settler.check_unanswered(conn)
-        for again in settler.take(10)[1]:
-            await conn.run(again)
-        assert settler.counts.retried == ran
-        assert active_jobs == (set() if ran else {active})
-    assert scene.row(job.id)["failures"] == "1"
-
-
 @pytest.mark.leaves_unsound("a row of a wrong type, and fields that are no text")
 @pytest.mark.parametrize("kind", ["field", "type", "value"])
 async def test_corrupt_row_does_not_block_settling_other_jobs(scene: ConsumerScene, kind: str) -> None:

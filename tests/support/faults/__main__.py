@@ -13,6 +13,7 @@ from dataclasses import replace
 from support.faults.records import Request
 from support.faults.simulator import Simulator, start_simulator
 from support.faults.sweep import Sweep
+from support.requirements import find_compiler
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -58,6 +59,8 @@ def main() -> bool:
     options = parser.parse_args()
     if options.replay and len(options.only or ()) != 1:
         parser.error("a replay needs exactly one scenario")
+    if sys.platform != "linux" or not find_compiler():
+        sys.exit("The fault sweep needs Linux and a C compiler, to set the server's clock.")
     sys.stdout.reconfigure(line_buffering=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with ExitStack() as stack:

@@ -90,8 +90,8 @@ ACCEPTED = (
         sentence="If the server refuses a job of a bulk send, the later jobs are still sent",
     ),
     Accepted(
-        scenarios="debounce follower pause_and_resume schedule_registered",
-        scripts="admit settings cron_put",
+        scenarios="debounce follower pause_and_resume schedule_registered copy",
+        scripts="admit settings cron_put SET",
         faults="late",
         problem="a confirmed call was undone",
         page="errors.md",

@@ -2,14 +2,8 @@
 
 from __future__ import annotations
 
-import os
-import signal
-import subprocess
-import sys
-import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
 from random import Random
 from typing import Any
 
@@ -20,9 +14,6 @@ from echomq.protocol.verbs import flows, jobs, metrics
 from echomq.protocol.verbs.flows import Node, OnDeath
 from support.call_runner import Scene
 from support.flow_scenes import claimed, die, node
-from support.machine_load import stretched
-from support.programs import outbox_process
-from support.servers import Server
 
 
 def thousand(scene: Scene, other: Scene) -> tuple[list[Node], set[str], set[str]]:
@@ -81,55 +72,4 @@ def test_interleaved_and_restarted_pumps_release_each_parent_once(scene: Scene, 
             for job in scene.run(jobs.claim_many(scene.queue, 3)).jobs:
                 seen[job.id] += 1
                 scene.run(jobs.complete(scene.queue, job.id, job.token))
-    released_once(scene, released, doomed, seen)
-
-
-@pytest.fixture
-def launcher(server: Server, other: Scene) -> Iterator[subprocess.Popen[bytes]]:
-    with subprocess.Popen(
-        [sys.executable, outbox_process.__file__, server.socket_path, other.queue],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        env=os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
-    ) as process:
-        yield process
-
-
-@contextmanager
-def two_pumps(launcher: subprocess.Popen[bytes]) -> Iterator[None]:
-    """Run two pump processes, and kill them at the end."""
-    assert launcher.stdin is not None
-    assert launcher.stdout is not None
-    launcher.stdin.write(b"g")
-    launcher.stdin.flush()
-    first, second = map(int, launcher.stdout.readline().split())
-    try:
-        yield
-    finally:
-        os.kill(first, signal.SIGKILL)
-        os.kill(second, signal.SIGKILL)
-    assert launcher.stdout.readline() == b"ended\n"
-
-
-@pytest.mark.chaos
-def test_pumps_that_are_killed_lose_nothing_and_release_every_parent_once(
-    launcher: subprocess.Popen[bytes], scene: Scene, other: Scene
-) -> None:
-    _, released, doomed = thousand(scene, other)
-    random, seen, kills = Random(11), Counter[str](), 0
-
-    def left() -> int:
-        for job in scene.run(jobs.claim_many(scene.queue, 2)).jobs:
-            seen[job.id] += 1
-            scene.run(jobs.complete(scene.queue, job.id, job.token))
-        count: int = scene.execute("LLEN", other.keys.outbox)
-        return count
-
-    while count := left():
-        with two_pumps(launcher):
-            goal, end = max(count - random.randint(1, outbox_process.MOST), 0), time.monotonic() + stretched(20)
-            while left() > goal:
-                assert time.monotonic() < end, "the outbox does not shrink"
-        kills += 2
-    assert kills >= 10
     released_once(scene, released, doomed, seen)

@@ -15,18 +15,8 @@ Words = list[bytes]
 OBSERVER = "observer"
 """The process whose commands get no faults."""
 
-_ROUTINE_WRITES = {
-    "EVAL",  # lists a queue
-    "SET",  # the version key, and the lease of a node number
-    "announce_upkeep",
-    "check_queues",
-    "history_add",
-    "lapsed_requeue_or_dead",
-    "node_renew",
-    "take_wakes",
-    "worker_heartbeat",
-}
-"""The writes that processes make in every scenario. They get their faults in the scenario `routine`."""
+_ROUTINE_WRITES = {"check_queues", "history_add", "lapsed_requeue_or_dead", "take_wakes", "worker_heartbeat"}
+"""Workers make these in every scenario. Like writes outside any queue, they get faults in the scenario `routine`."""
 
 _WRITE_FAULTS = [fault for fault in Fault if fault not in TAKEN_ID]
 _READ_FAULTS = [Fault.NO_REPLY, Fault.SILENCE, Fault.PAUSE, Fault.LOADING]
@@ -83,7 +73,7 @@ class Survey:
         taken_ids = self._taken_ids(command, words)
         if command.process == OBSERVER:
             return
-        if not has_written or command.name in _ROUTINE_WRITES:
+        if not has_written or not command.queue or command.name in _ROUTINE_WRITES:
             kind = str(command), has_written
             self._others_seen[kind] += 1
             if self._others_seen[kind] > self.others_per_kind:

@@ -1,0 +1,109 @@
+"""The fixed part of the fault sweep that CI runs, and the sweep's own rules. `make faults` runs all of it."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from support.faults.__main__ import replay
+from support.faults.accepted import ACCEPTED, Accepted
+from support.faults.records import Command, Fault, Injection, Problem, Request
+from support.faults.simulator import start_simulator
+from support.faults.sweep import Sweep
+from support.requirements import require_linux
+from support.servers import Kind, find_binary
+
+IN_CI = (
+    "plain",
+    "delayed_and_awaited",
+    "ordered_lane",
+    "retry_dead",
+    "callback_across_no_result",
+    "on_failure_and_dead",
+    "chain_tail_across",
+)
+"""With the other tests of this file, these must stay within two processor minutes."""
+
+EXPIRED = Accepted("expires", "claim", "no_reply", "died: expired", "", "")
+LOST_CLAIM = Injection(Command(1, "worker1", "claim", "a", 0), Fault.NO_REPLY)
+
+
+@pytest.fixture(scope="module")
+def simulator():
+    require_linux("the fault sweep")
+    if not find_binary(Kind.REDIS):
+        pytest.skip("needs Redis")
+    cores = sorted(os.sched_getaffinity(0))
+    with start_simulator(cores[os.getpid() % len(cores)]) as started:
+        yield started
+
+
+@pytest.mark.extra
+@pytest.mark.deadline(300)
+@pytest.mark.parametrize("scenario", IN_CI)
+def test_scenario_has_its_expected_outcome_with_every_fault(simulator, scenario):
+    sweep = Sweep([simulator])
+    sweep.run_scenario(Request(scenario))
+    assert (sweep.failed_runs, sweep.stale_entries()) == (0, [])
+    assert sweep.runs > len(Fault)
+
+
+@pytest.mark.extra
+@pytest.mark.deadline(300)
+def test_every_scenario_passes_without_a_fault(simulator):
+    for scenario in simulator.scenarios:
+        outcome = simulator.run(Request(scenario))
+        assert outcome.problems == (), scenario
+        assert outcome.injections, scenario
+
+
+@pytest.mark.extra
+def test_run_repeats_in_another_process_and_on_another_server(simulator):
+    request = Request("stop_and_hand_back")
+    injections = simulator.run(request).injections
+    silence = next(found for found in injections if (found.command.name, found.fault) == ("LPUSH", Fault.SILENCE))
+    request = replace(request, injection=silence)
+    outcome = simulator.run(request)
+    assert outcome.problems == (Problem("ran twice: x"),)
+    with start_simulator() as other:
+        assert other.run(request) == outcome
+
+
+@pytest.mark.extra
+def test_run_fails_if_it_never_reaches_the_command_to_fail(simulator):
+    (problem,) = simulator.run(Request("plain", LOST_CLAIM)).problems
+    assert problem == Problem("the commands differed from those of the run without a fault", is_fatal=True)
+
+
+@pytest.mark.extra
+@pytest.mark.deadline(120)
+def test_sweep_reports_stale_entries_and_replay_commands_for_unaccepted_outcomes(simulator, capsys):
+    sweep = Sweep([simulator], [replace(EXPIRED, scenarios="expires deleted", faults="no_reply loading")])
+    sweep.run_scenario(Request("expires"))
+    assert sweep.accepted_runs == 1
+    assert sweep.stale_entries() == [
+        "'died: expired' no longer occurs with the fault loading",
+        "'died: expired' no longer occurs with the scenario deleted",
+    ]
+    *_, problem, command = capsys.readouterr().out.splitlines()
+    replay(simulator, Request("expires"), command.removeprefix("    replay: make faults ONLY=expires REPLAY="))
+    assert f"accepted: {problem.strip()}" in capsys.readouterr().out
+
+
+def test_entry_covers_only_its_scenario_script_and_fault_and_no_fatal_problem():
+    died = Problem("died: expired")
+    assert EXPIRED.covers("expires", LOST_CLAIM, died)
+    assert not EXPIRED.covers("plain", LOST_CLAIM, died)
+    assert not EXPIRED.covers("expires", replace(LOST_CLAIM, command=Command(1, "worker1", "retry", "a", 0)), died)
+    assert not EXPIRED.covers("expires", replace(LOST_CLAIM, fault=Fault.OOM), died)
+    assert not EXPIRED.covers("expires", LOST_CLAIM, Problem("ran twice: x"))
+    assert not EXPIRED.covers("expires", LOST_CLAIM, replace(died, is_fatal=True))
+
+
+def test_manual_has_the_sentence_of_each_accepted_outcome():
+    for entry in ACCEPTED:
+        page = (Path(__file__).parents[1] / "docs" / entry.page).read_text(encoding="utf-8")
+        assert entry.sentence in " ".join(page.replace("**", "").split()), entry
