@@ -91,7 +91,8 @@ def second_send_runs_unless_it_is_a_duplicate(world, keyed):
     ordered_bulk=lambda app, calls: app.mq.enqueue_many(calls),
 )
 def lane_keeps_its_order_through_a_retry(world, send):
-    @world.job(lane="l", lane_ordered=True, backoff=0.5)
+    # The backoff outlasts a reconnect, so a failure that is sent twice finds the job still pending under its token.
+    @world.job(lane="l", lane_ordered=True, backoff=2)
     async def book(tag: str) -> None:
         world.record(f"{tag}{current_job().attempt}")
         if tag == "x" and current_job().attempt == 1:

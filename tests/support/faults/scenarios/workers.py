@@ -1,4 +1,4 @@
-"""A worker's start and stop, backlogs, batch functions and streams."""
+"""A worker's start, stop and lost leases, backlogs, batch functions and streams."""
 
 import asyncio
 import time
@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from echomq import chain, current_job, current_jobs, group, results
 from echomq.errors import StreamRestartedError
-from support.faults.scenarios import scenario
+from support.faults.scenarios import scenario, variants
 
 
 @scenario
@@ -17,6 +17,24 @@ def routine(world):
     sent = world.call(lambda app: app.say.enqueue("x", seconds=35))  # outlasts a lease
     world.expect("x", sent=sent, result="x")
     world.stop_workers()
+
+
+@variants(fenced_completion=False, fenced_failure=True)
+def last_claim_decides_the_outcome(world, fails):
+    @world.job(max_attempts=1)
+    def slow() -> str:
+        world.record("x")
+        run = f"run {len(world.effects)}"
+        time.sleep(25)  # a frozen worker comes back during the next run
+        if fails:
+            raise ValueError(run)
+        return run
+
+    world.start_workers()
+    job = world.without_faults(lambda app: app.slow.enqueue())
+    world.expect("x", dead=int(fails))
+    outcome = world.without_faults(lambda _: job.get(0))
+    world.check(f"run {len(world.effects)}" in str(outcome), f"an earlier run decided the outcome: {outcome!r}")
 
 
 @scenario
