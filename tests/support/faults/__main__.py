@@ -76,4 +76,7 @@ def main() -> bool:
 
 
 if __name__ == "__main__":
-    sys.exit(not main())
+    try:
+        sys.exit(not main())
+    except KeyboardInterrupt:
+        sys.exit("interrupted")

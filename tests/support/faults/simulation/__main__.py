@@ -42,6 +42,7 @@ def _load_echomq(socket_path: str) -> None:
 
 
 def main(socket_path: str, parent: Connection) -> None:
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # Ctrl-C ends a run at once, whichever thread has the turn
     _load_echomq(socket_path)
     from support.faults.scenarios import load_scenarios
     from support.faults.world import run

@@ -70,7 +70,7 @@ class SteppedServer:
                 received[descriptor] = received.get(descriptor, b"") + data
                 has_more |= len(data) == _LARGE_REPLY
             if has_more:
-                self.ping()
+                self.ping()  # a pass in which the server writes the next part
         for descriptor, (_, on_data) in self._receivers.items():
             if descriptor in received:
                 on_data(received[descriptor])
