@@ -53,11 +53,11 @@ def test_scenario_has_its_expected_outcome_with_every_fault(simulator, scenario)
 
 @pytest.mark.extra
 @pytest.mark.deadline(300)
-def test_every_scenario_passes_without_a_fault(simulator):
+def test_every_scenario_passes_without_a_fault_and_has_unique_replay_commands(simulator):
     for scenario in simulator.scenarios:
         outcome = simulator.run(Request(scenario))
         assert outcome.problems == (), scenario
-        assert outcome.injections, scenario
+        assert len(set(map(str, outcome.injections))) == len(outcome.injections) > 0, scenario
 
 
 @pytest.mark.extra

@@ -51,7 +51,7 @@ class Injection:
     """For a taken id, the queue and the id."""
 
     def __str__(self) -> str:
-        return f"{self.command.number}:{self.fault}" + (f":{self.taken[1]}" if self.taken else "")
+        return ":".join([str(self.command.number), self.fault, *(self.taken or ())])
 
 
 @dataclass(frozen=True)
