@@ -49,6 +49,28 @@ async def test_consumer_resumes_after_the_server_is_killed_and_restarted(start_s
         assert scene.size("active") == scene.size("pending") == 0
 
 
+@pytest.mark.parametrize(("max_attempts", "stalled", "state"), [(3, False, "scheduled"), (1, True, "dead")])
+async def test_failure_that_never_arrived_is_sent_again_after_its_job_was_requeued(
+    scene: ConsumerScene, max_attempts: int, stalled: bool, state: str
+) -> None:
+    async with aconnect(scene.server.url) as conn:
+        scene.enqueue()
+        active = ActiveJob(job := await conn.run(jobs.claim(scene.queue)))
+        active.outcome = Retry("x")
+        settler = Settler(scene.queue, retry_delay=Fixed(MINUTE), max_attempts=max_attempts, active={active})
+        settler.waiting.append(active)
+        settler.answered(settler.take(10)[0], iter([DisconnectedError("gone", sent=True)]))
+        scene.raw.execute("ZADD", scene.key("active"), 1, job.id)
+        await conn.run(jobs.reap(scene.queue))
+        if stalled:
+            scene.raw.execute("HSET", scene.key(f"job:{job.id}"), "stalled", 1)
+        assert scene.row(job.id)["state"] == "pending"
+        await settler.check_unanswered(conn)
+        await conn.run_many(settler.take(10)[1])
+    row = scene.row(job.id)
+    assert (row["state"], row.get("failures")) == (state, "1")
+
+
 @pytest.mark.leaves_unsound("a row of a wrong type, and fields that are no text")
 @pytest.mark.parametrize("kind", ["field", "type", "value"])
 async def test_corrupt_row_does_not_block_settling_other_jobs(scene: ConsumerScene, kind: str) -> None:

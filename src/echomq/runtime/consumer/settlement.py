@@ -278,9 +278,10 @@ class Settler:
         attempts, failures, state, stalled = counters
         is_counted = (failures or b"0") != b"%d" % active.job.failures
         is_last_claim = attempts == active.job.token.encode()
+        is_final = not isinstance(active.outcome, Retry) or self._is_last(active.job, active.outcome.max_attempts)
         # Retrying a dead job makes it pending and clears its counters, whereas an expired lease counts a stall. Sending
         # the settlement again would make the retried job dead once more.
-        was_retried = state == b"pending" and stalled is None
+        was_retried = is_final and state == b"pending" and stalled is None
         if is_counted or was_retried or not is_last_claim:
             self.waiting.remove(active)
             # After a later claim, the row's state is that claim's outcome, which its own worker reports.

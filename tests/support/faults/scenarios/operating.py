@@ -5,6 +5,7 @@ from echomq import Discard, chain
 from echomq.cli.queue_copy import QueueCopy
 from echomq.protocol.keys import keys
 from support.faults.scenarios import scenario
+from support.faults.scenarios.callbacks import define_callbacks
 
 
 @scenario
@@ -22,19 +23,20 @@ def pause_and_resume(world):
 
 @scenario
 def retry_dead(world):
-    @world.job()
-    def export() -> None:
+    @world.job(on_dead="clean_up")
+    def export(tag: str) -> None:
         world.record("success" if is_repaired else "failure")
         if not is_repaired:
             raise Discard("broken")
 
     is_repaired = False
+    define_callbacks(world)
     world.start_workers(1)
-    job = world.without_faults(lambda app: app.export.enqueue())
+    job = world.without_faults(lambda app: app.export.enqueue("x"))
     world.until(lambda: world.without_faults(lambda _: job.state()) == "dead", "the job does not die", 0.25)
     is_repaired = True
     world.retry(lambda app: app.mq.inspect.jobs(state="dead").retry())
-    world.expect("failure", "success")
+    world.expect("failure", "clean up x", "success")
 
 
 @scenario
