@@ -99,19 +99,6 @@ class OutsideHours(Later):
 
     hours: str = ""
     at_ms: int = 0
-    has_started: bool = False
-    """Whether the job has already been passed to its batch function. If not, it doesn't count against the rate limit.
-
-    It is True when a failed batch is split and retried, and the allowed hours end before the retry.
-    """
-
-
-@dataclass(frozen=True, slots=True)
-class NotForwarded(Later):
-    """The job is a callback that must be forwarded to another queue, but that queue doesn't accept it right now.
-
-    It is tried again later, and doesn't count against this queue's rate limit.
-    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,11 +131,6 @@ class Released(Outcome):
 
 
 @dataclass(frozen=True, slots=True)
-class Refunded(Released):
-    """The job is released before it has started, and doesn't count against the rate limit."""
-
-
-@dataclass(frozen=True, slots=True)
 class Lapsed(Outcome):
     """The job process has died: the lease ends now, and the job counts as stalled.
 
@@ -163,7 +145,6 @@ class Lapsed(Outcome):
 
 DONE: Final = Done()
 RELEASED: Final = Released()
-REFUNDED: Final = Refunded()
 
 
 def is_last_attempt(earlier_failures: int, max_attempts: int | None) -> bool:

@@ -65,6 +65,11 @@ class OnServerClock:
         self._mq.wait_for(serve())
 
 
+def app_for(server: Server, queue: str, seed: int) -> EchoMQ:
+    """Return an app with one, three or five queues. To keep slots free for the others, a worker hands jobs back."""
+    return EchoMQ(server.url, default_queue=queue, queues=[f"{queue}-{number}" for number in range(seed % 3 * 2)])
+
+
 def rate_text(limits: Limits) -> str | None:
     return limits.rate and "{}/{}m".format(*limits.rate)
 
@@ -134,8 +139,7 @@ class Scenario:
 
 @pytest.mark.parametrize("seed", range(FIRST, LAST + 1))
 def test_random_jobs_obey_timing_rules_and_limits_on_the_test_clock(server: Server, queue: str, seed: int) -> None:
-    """With one queue: a worker with several may hand a job back unstarted, which counts towards rates."""
-    with EchoMQ(server.url, default_queue=queue) as mq, mq.testing(server.url):
+    with app_for(server, queue, seed) as mq, mq.testing(server.url):
         Scenario(mq, OnTestClock(mq, server), seed).run()
 
 
@@ -153,6 +157,6 @@ def test_random_jobs_obey_timing_rules_and_limits_on_a_controlled_server_clock(
     frozen: tuple[Server, FrozenClock], queue: str, seed: int
 ) -> None:
     server, clock = frozen
-    with EchoMQ(server.url, default_queue=queue) as mq, server.client() as client:
+    with app_for(server, queue, seed) as mq, server.client() as client:
         Scenario(mq, OnServerClock(mq, clock), seed).run()
         assert check_queue_invariants(client, queue) == []

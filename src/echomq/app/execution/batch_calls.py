@@ -27,7 +27,7 @@ from echomq.app.jobs.job_context import in_call, start_clocks, time_out_call
 from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.encoding import decode_body
 from echomq.identity.text import counted
-from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.active_jobs import ActiveJob, set_started
 from echomq.runtime.cancellation import RunToken, current
 from echomq.runtime.consumer import abandoned_tasks
 from echomq.runtime.outcomes import RELEASED, Outcome
@@ -82,6 +82,8 @@ class LocalCalls:
 
     async def call(self, members: list[Member], token: RunToken) -> Answers:
         """See `Caller`."""
+        for member in members:
+            set_started(member.token, has_started=True)
         return await _Call(self._host, members, token).make()
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from types import TracebackType
 from typing import Any, Final, Protocol, TypeAlias
 
@@ -20,7 +20,7 @@ from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUna
 from echomq.identity.text import counted
 from echomq.runtime.cancellation import CancelToken, RunToken
 from echomq.runtime.error_text import one_line, traceback_of
-from echomq.runtime.outcomes import RELEASED, Outcome, OutsideHours
+from echomq.runtime.outcomes import RELEASED, Outcome
 from echomq.runtime.timed_out_threads import TimedOutThreads
 
 log: Final = logging.getLogger("echomq.worker")
@@ -63,8 +63,6 @@ class Member:
 
         The job's waiting coroutine raises `Snooze`, so that its middleware does not see a failure.
         """
-        if self.was_called and isinstance(outcome, OutsideHours):
-            outcome = replace(outcome, has_started=True)
         self.refusal = outcome
         self.tell(Snooze(0))
 

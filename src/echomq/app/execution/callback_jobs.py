@@ -28,7 +28,7 @@ from echomq.protocol.replies import Claimed
 from echomq.protocol.validation import MAX_PRIORITY, payload_of
 from echomq.protocol.verbs.callbacks import Callback, OwedCallback
 from echomq.runtime.error_text import one_line
-from echomq.runtime.outcomes import Bury, Done, Forwarded, NotForwarded, Outcome, Retry, is_last_attempt
+from echomq.runtime.outcomes import Bury, Done, Forwarded, Later, Outcome, Retry, is_last_attempt
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -130,7 +130,7 @@ class CallbackFactory:
             return Bury(f"the options of this callback cannot be read: {error}")
         except EchoMQError as error:
             log.warning("%s: its queue does not take this callback now: %s", claimed.id, one_line(error))
-            return NotForwarded(_FORWARD_RETRY_MS, yield_time=True)
+            return Later(_FORWARD_RETRY_MS, yield_time=True)
         return Forwarded()
 
     def _try_build_callback(self, chosen: _CallbackChoice, record: Success | Failure) -> Callback | None:

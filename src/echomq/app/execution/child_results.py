@@ -19,6 +19,8 @@ from echomq.app.payload.signature import MismatchError
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import WireError
 from echomq.protocol.replies import Claimed
+from echomq.runtime.active_jobs import set_started
+from echomq.runtime.cancellation import current
 from echomq.runtime.outcomes import Bury, Later, Mismatched, Outcome
 
 log: Final = logging.getLogger("echomq.worker")
@@ -74,6 +76,7 @@ class ChildResults:
         return self._job.arguments.decode_arguments(*arguments, self._envelope.unset)
 
     def _outcome(self, error: Exception) -> Outcome:
+        set_started(current.get(None), has_started=False)  # the job's thread has started, but not its function
         if isinstance(error, WireError):
             log.warning(
                 "%s %s: what its children returned cannot be read now, again in %d ms: %s",

@@ -130,7 +130,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         """Return the exception that the run ends with, given that its function raised `error`."""
         return error if self.memo_state is None else self.memo_state.real_error(error)
 
-    async def run_async(
+    async def run_async(  # noqa: C901  (every coroutine job runs through here, and a helper would add a call)
         self,
         active: ActiveJob | None,
         context: JobContext | None,
@@ -144,6 +144,8 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         `context` may be None only if the job has neither middleware nor a timeout.
         """
         limit, self.call = None, self.call or (args, kwargs)
+        if active is not None:
+            active.has_started = True
         if context is not None:
             context.enter(self.timeout_ms)
             if self.timeout_ms is not None:

@@ -16,7 +16,7 @@ from echomq.app.jobs.retry_snooze_discard import Snooze
 from echomq.app.processes.process_handle import Outcomes
 from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError, ProcessPool
 from echomq.protocol.replies import Claimed
-from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.active_jobs import ActiveJob, set_started
 from echomq.runtime.cancellation import CancelToken, RunToken
 from echomq.runtime.outcomes import Lapsed, Mismatched, Outcome
 
@@ -52,6 +52,7 @@ class ProcessRuns:
             return await _outcome_of(refusal)
         if isinstance(outcome, Mismatched):
             self.started -= 1
+            set_started(token, has_started=False)
             outcome = await _outcome_of(self._rules.postpone(run.queue, run.claimed, outcome.error))
         return run.ended(outcome)
 
@@ -59,7 +60,9 @@ class ProcessRuns:
         async def check() -> Outcome | None:
             if refusal := self._rules.check_time(run, token) or self._rules.check_lane(run, token):
                 return await _outcome_of(refusal)
-            return await check_before_process(run.job, run.queue, token)
+            refusal = await check_before_process(run.job, run.queue, token)
+            set_started(token, has_started=refusal is None)
+            return refusal
 
         return await self._pool.run(
             run.queue,
@@ -97,7 +100,9 @@ class ProcessRuns:
 
         async def check() -> Outcomes | None:
             may_start(members, self)  # check again, as the wait for a process may have been long
-            claims.extend(member.run.claimed for member in members)
+            for member in members:
+                set_started(member.token, has_started=True)
+                claims.append(member.run.claimed)
             return None if claims else Outcomes([])
 
         def may_finish() -> bool:

@@ -29,7 +29,7 @@ from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken
 from echomq.runtime.consumer.lane_order import is_ordered
 from echomq.runtime.consumer.stale_claims import not_begun
-from echomq.runtime.outcomes import REFUNDED, RELEASED, Bury, Later, Outcome, OutsideHours
+from echomq.runtime.outcomes import RELEASED, Bury, Later, Outcome, OutsideHours
 from echomq.scheduling.hours_opening import opening_ms
 from echomq.scheduling.hours_text import hours_words
 
@@ -60,7 +60,7 @@ class StartRules:
         """Release a job if another job on this worker paused its lane after the claim was sent."""
         if (lane := run.claimed.group) is None or not isinstance(token, ActiveJob):
             return None
-        return REFUNDED if lane_pauses.has_pause_since(run.queue, lane, token.asked_at) else None
+        return RELEASED if lane_pauses.has_pause_since(run.queue, lane, token.asked_at) else None
 
     def check_turn(self, run: Run, token: CancelToken | None) -> Outcome | None:
         """Return None if a stalled job may run now, or an outcome that postpones it if too many stalled jobs run."""

@@ -178,6 +178,7 @@ class Runner:
 
     def _start_routed(self, active: ActiveJob) -> None:
         current.set(active)  # the router may copy this context to a thread
+        active.has_started = True
         try:
             routed = self._handler(active.job)
         except BaseException as error:  # noqa: BLE001  (whatever a handler raises is the job's failure)
@@ -204,10 +205,12 @@ class Runner:
         def call() -> object:
             started_at.append(time.monotonic())
             current.set(active)
+            # Set the flag before reading the outcome, so that the loop cannot refund a job that then runs.
+            active.has_started = has_lease = started_at[0] < active.lease_ends
             if active.outcome is not None:
                 return RELEASED  # the job was released while it waited for a thread
             active.raise_if_cancelled()
-            return function() if started_at[0] < active.lease_ends else not_begun(active)
+            return function() if has_lease else not_begun(active)
 
         try:
             self._threads.run(self._on_thread_returned, active, call)
@@ -277,6 +280,8 @@ class Runner:
             self._end(active, not_begun(active))
             return
         current.set(active)
+        if work is None:
+            active.has_started = True
         try:
             value = await (self._handler(active.job) if work is None else work)
         except asyncio.CancelledError as error:

@@ -14,9 +14,9 @@ from typing import Final
 from echomq.identity.errors import EchoMQError
 from echomq.identity.text import counted
 from echomq.protocol.validation import MAX_SPAN_MS
-from echomq.protocol.verbs import jobs
 from echomq.runtime.active_jobs import ActiveJob, ActiveJobs
 from echomq.runtime.connection_factory import ConnectionFactory
+from echomq.runtime.consumer.settlement import release_call
 from echomq.runtime.error_text import one_line
 from echomq.runtime.lease_keeper import LeaseKeeper
 from echomq.runtime.periodic_loop import log
@@ -49,17 +49,17 @@ class HeldJobs:
 
     def hand_back(self) -> None:
         """Release the held jobs without using up an attempt. The process must exit right after this."""
-        held = [(group.queue, active.job) for group in self.groups() for active in group.active]
+        held = [(group.queue, active) for group in self.groups() for active in group.active]
         try:
             with closing(self._connections.connect("handing back")) as conn:
-                answers = conn.run_many(jobs.release(queue, job.id, job.attempts) for queue, job in held)
+                answers = conn.run_many(release_call(queue, active) for queue, active in held)
         except (EchoMQError, OSError) as error:
             lost, leases = counted(len(held), "job"), "its lease" if len(held) == 1 else "their leases"
             log.warning("%s could not be handed back; %s will lapse: %s", lost, leases, one_line(error))
             return
-        for (queue, job), answer in zip(held, answers, strict=True):
+        for (queue, active), answer in zip(held, answers, strict=True):
             if isinstance(answer, EchoMQError):
-                log.warning("job %s of %s could not be handed back: %s", job.id, queue, one_line(answer))
+                log.warning("job %s of %s could not be handed back: %s", active.job.id, queue, one_line(answer))
 
     def _renew(self) -> None:
         while True:

@@ -27,15 +27,14 @@ from echomq.runtime.events.observers import Cancelled, Completed, Dead, Delayed,
 from echomq.runtime.events.observers import Retried as RetriedStep
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths, read_fields
 from echomq.runtime.outcomes import (
+    RELEASED,
     Bury,
     Done,
     Forwarded,
     Lapsed,
     Later,
-    NotForwarded,
     Outcome,
     OutsideHours,
-    Refunded,
     Released,
     Retry,
     Waiting,
@@ -155,10 +154,10 @@ class Settler:
         self._handed_back_waiting = 0
         self._temporary_error: EchoMQError | None = None
 
-    def hand_back(self, unstarted: list[ActiveJob], outcome: Released) -> None:
+    def hand_back(self, unstarted: list[ActiveJob]) -> None:
         """Release jobs that have not started. All of them go in the next round trip, regardless of its size limit."""
         for active in unstarted:
-            active.outcome = outcome
+            active.outcome = RELEASED
         self.waiting[:0] = unstarted
         self.handed_back += len(unstarted)
         self._handed_back_waiting += len(unstarted)
@@ -293,12 +292,9 @@ class Settler:
             outcome = Retry(outcome.error, max_attempts=1, at_death=outcome.at_death)  # this attempt was the last
         match outcome:
             case Later():
-                return self._delay(job, outcome, active.claimed_ms)
-            case Refunded():
-                release = jobs.release(self._queue, job.id, job.attempts)
-                return claim_time.for_refunded_release(release, active.claimed_ms)
+                return self._delay(active, outcome)
             case Released():
-                return jobs.release(self._queue, job.id, job.attempts)
+                return release_call(self._queue, active)
             case Lapsed():
                 return lapses.mark_lapse_cause(self._queue, [job], "crashed")
             case Retry(error, delay, max_attempts, then, at_death):
@@ -326,21 +322,19 @@ class Settler:
             case _:
                 return jobs.complete(self._queue, job.id, job.attempts)
 
-    def _delay(self, job: Claimed, outcome: Later, claimed_ms: int) -> Call[Any]:
+    def _delay(self, active: ActiveJob, outcome: Later) -> Call[Any]:
+        job, refund = active.job, not active.has_started
         held, in_order = (self._queue, job.id, job.attempts), is_ordered(job)
         match outcome:
             case Waiting(delay, _, entry, at_ms):
                 return memo.suspend(*held, entry, at_ms=at_ms, delay_ms=delay if at_ms is None else None)
-            case OutsideHours(hours=hours, at_ms=at_ms, has_started=has_started):
+            case OutsideHours(hours=hours, at_ms=at_ms):
                 put_off = jobs.put_off(*held, at_ms=at_ms, in_order=in_order, hours=hours)
-                return claim_time.for_put_off(put_off, claimed_ms, refund=not has_started)
-            case NotForwarded(delay):
-                return claim_time.for_put_off(jobs.put_off(*held, delay_ms=delay), claimed_ms, refund=True)
-            case Later(delay) if in_order:
-                put_off = jobs.put_off(*held, delay_ms=delay, in_order=True)
-                return claim_time.for_put_off(put_off, claimed_ms, refund=False)
+            case Later(delay) if in_order or refund:
+                put_off = jobs.put_off(*held, delay_ms=delay, in_order=in_order)
             case _:
                 return jobs.delay(*held, delay_ms=outcome.delay_ms)
+        return claim_time.for_put_off(put_off, active.claimed_ms, refund=refund)
 
     def _is_last(self, job: Claimed, max_attempts: int | None) -> bool:
         return is_last_attempt(job.failures, max_attempts or self._max_attempts)
@@ -484,6 +478,12 @@ class Settler:
         else:
             log.warning("job %s of %s: %s came too late: %s", active.job.id, self._queue, outcome_name, one_line(error))
         self._active.discard(active)
+
+
+def release_call(queue: str, active: ActiveJob) -> Call[RetryReply | None]:
+    """Build the call that makes a job pending again. A job that has not started is refunded to the rate limits."""
+    release = jobs.release(queue, active.job.id, active.job.attempts)
+    return release if active.has_started else claim_time.for_refunded_release(release, active.claimed_ms)
 
 
 def _log_lapse(queue: str, active: ActiveJob, lapsed: Lapsed) -> Call[int | None]:

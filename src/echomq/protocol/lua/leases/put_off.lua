@@ -24,5 +24,5 @@ else
   if reply then return reply end
 end
 if ARGV[6] ~= '' then redis.call('HSET', KEYS[1], 'hours', token .. ' ' .. ARGV[6]) end
-if ARGV[8] == '1' then refund_rate(ARGV[7], group) end
+if ARGV[8] == '1' then refund_unstarted(id, ARGV[7], group) end
 return 1

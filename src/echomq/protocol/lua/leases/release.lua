@@ -13,9 +13,7 @@ if reply then return reply end
 wake_freed(1, opened + make_pending(ARGV[1], group))
 if ARGV[4] then
   -- Included inside this block so that a call without a refund avoids the cost of defining these functions.
-  -- @include refund_rate expiry
-  -- A job that had already expired when it was claimed did not count against the rate limit, so it gets no refund.
-  local expiry = tonumber(expiry_of(redis.call('HGET', KEYS[1], 'payload')) or nil)
-  if not expiry or expiry >= tonumber(ARGV[4]) then refund_rate(ARGV[4], group) end
+  -- @include refund_rate
+  refund_unstarted(ARGV[1], ARGV[4], group)
 end
 return 1

@@ -3,6 +3,7 @@
 -- For how a claim is charged, see rate_ceiling_pause.lua and spend_lane_rate.lua.
 -- @include lane_counts
 -- @include wake
+-- @include expiry
 
 local function refund_queue_rate(claimed)
   local limiter = base .. 'limiter'
@@ -24,4 +25,10 @@ end
 local function refund_rate(claimed, group)
   pcall(refund_queue_rate, claimed)
   if group then pcall(refund_lane_rate, claimed, group) end
+end
+
+-- Refund a job that is handed back, unless it had already expired when it was claimed, and so was never charged.
+local function refund_unstarted(id, claimed, group)
+  local expiry = tonumber(expiry_of(redis.call('HGET', base .. 'job:' .. id, 'payload')) or nil)
+  if not expiry or expiry >= tonumber(claimed) then refund_rate(claimed, group) end
 end
