@@ -32,6 +32,18 @@ def is_set_up() -> bool:
     return registry is not None and bool(registry.apps.ready)
 
 
+def has_database_without_pool() -> bool:
+    """Return whether Django is set up with a database to which each thread opens a connection of its own."""
+    if not is_set_up():
+        return False
+    databases: Any = import_module("django.conf").settings.DATABASES.values()
+    return any(
+        database.get("ENGINE") not in (None, "", "django.db.backends.dummy")
+        and not (database.get("OPTIONS") and database["OPTIONS"].get("pool"))
+        for database in databases
+    )
+
+
 def call_with_connections(function: Callable[[], T]) -> T:
     """Call a blocking function, and close this thread's broken and expired connections before and after it.
 
