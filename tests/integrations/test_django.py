@@ -121,6 +121,46 @@ def test_with_auto_concurrency_idle_threads_close_their_database_connections(
 
 
 @pytest.mark.slow
+def test_plain_auto_means_auto_25_in_each_process_of_echomq_worker() -> None:
+    done = manage("echomq_worker", "--burst", "--concurrency=auto", "--processes=2")
+    assert [done.stderr.count(text) for text in ("auto means auto:25", "10 to 25 at once")] == [2, 2], done.stderr
+
+
+@pytest.mark.slow
+def test_auto_has_a_lower_maximum_only_if_it_is_plain_and_a_database_has_no_pool() -> None:
+    program = """
+import json, logging, os, sys
+import django
+from django.conf import settings
+from echomq import EchoMQ, Worker
+
+settings.configure(LOGGING_CONFIG=None)
+logging.basicConfig(level="INFO", stream=sys.stdout)
+mq = EchoMQ(os.environ["SERVER"])
+mq.job(name="job")(lambda: None)
+mq.on_startup(lambda: django.setup())
+for settings.DATABASES, options in json.loads(sys.argv[1]):
+    Worker(mq, burst=True, **{"concurrency": "auto", **options}).run()
+"""
+    plain = {"ENGINE": "django.db.backends.postgresql"}
+    pooled = plain | {"OPTIONS": {"pool": True}}
+    # The databases, the worker's options, the maximum that the log explains, and the maximum in force.
+    rows = [
+        ({"default": plain}, {}, "25", "25"),
+        ({"default": pooled, "replica": plain}, {}, "25", "25"),
+        ({"default": plain}, {"pool": 32}, "32", "32"),
+        ({"default": plain}, {"concurrency": "auto:200"}, "", "200"),
+        ({"default": pooled}, {}, "", "200"),
+        ({}, {}, "", "200"),
+        ({"default": {}}, {}, "", "200"),
+        ({"default": {"ENGINE": "django.db.backends.dummy"}}, {}, "", "200"),
+    ]
+    done = python("-c", program, json.dumps([row[:2] for row in rows]))
+    logged = re.findall(r"(?:auto means auto:(\d+).*?)?(\d+) at once", done.stdout, re.DOTALL)
+    assert logged == [row[2:] for row in rows], done.stderr
+
+
+@pytest.mark.slow
 def test_echomq_worker_command_accepts_worker_and_django_flags(mq: EchoMQ) -> None:
     served = [mq.remote(name).enqueue() for name in ("shop.tasks.parent_process", "shop.elsewhere.imported")]
     other = mq.remote("shop.tasks.of_the_backport", queue="mail").enqueue()

@@ -81,3 +81,19 @@ async def test_end_idle_threads_stops_only_surplus_threads_and_calls_on_exit() -
             threads.run(collect, values, together.wait)
         await until(lambda: len(values) == 8)
         assert len(exited) == 5
+
+
+async def test_end_threads_above_keeps_a_thread_for_each_queued_function() -> None:
+    values: list[object] = []
+    exited: list[None] = []
+    with closing(ThreadPool(8, "pool", on_exit=lambda: exited.append(None))) as threads:
+        for at_once in (8, 5):
+            values.clear()
+            together = threading.Barrier(at_once)
+            for _ in range(at_once):
+                threads.run(collect, values, together.wait)
+            threads.end_threads_above(2)
+            await until(lambda at_once=at_once: len(values) == at_once)
+        await until(lambda: len(exited) == 3)
+        threads.end_threads_above(2)
+        await until(lambda: len(exited) == 6)

@@ -41,12 +41,14 @@ class SimulatedWorker:
 class Simulation:
     """The service makes jobs wait for a place, unless it `refuses` them. The backlog is endless, unless `arrivals`
     gives the jobs a second at each time. `trickle` more jobs a second are quick, go first and need no place.
+    With `is_fatal`, a job that fails is dead.
     """
 
     jobs: Jobs
     seed: int = 0
     places: float = math.inf
     refuses: bool = False
+    is_fatal: bool = False
     failing: Callable[[float], float] = lambda _: 0.0
     arrivals: Callable[[float], float] | None = None
     trickle: float = 0.0
@@ -140,6 +142,6 @@ class Simulation:
         self.failures += failed
         if not failed:
             worker.auto.completed(job.function, took_s, self.now)
-        if (failed and worker.auto.failed(took_s, self.now)) or self.now >= worker.review_at:
+        if (failed and worker.auto.failed(took_s, self.now, is_dead=self.is_fatal)) or self.now >= worker.review_at:
             self._review(worker)
         self._fill(worker)

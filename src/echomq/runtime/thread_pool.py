@@ -91,10 +91,14 @@ class ThreadPool:
 
     def end_idle_threads(self) -> None:
         """End the threads that have not been needed since the last call. Call this from the loop only."""
-        while self._threads > self._peak_busy:
+        self.end_threads_above(self._peak_busy)
+        self._peak_busy = self._busy
+
+    def end_threads_above(self, count: int) -> None:
+        """End idle threads until at most `count` threads are left, or all are busy. Call this from the loop only."""
+        while self._threads > max(count, self._busy):
             self._threads -= 1
             self._wakes.put(False)
-        self._peak_busy = self._busy
 
     def close(self) -> None:
         """Let the threads exit once their work is done."""

@@ -82,14 +82,38 @@ def test_service_that_rejects_excess_load_causes_few_failed_attempts(workers: in
     assert 0 < run.failures < 70 * workers  # of about 16,000 jobs
 
 
+@pytest.mark.slow
+def test_half_as_many_jobs_exceed_a_limit_if_they_die_as_if_they_are_retried() -> None:
+    retried, dying = (Simulation(EQUAL, places=30, refuses=True, is_fatal=fatal).run(600) for fatal in (False, True))
+    assert 0 < dying.failures < retried.failures / 2
+    assert dying.share_used(since=60) > 0.5
+
+
+@pytest.mark.parametrize(("is_fatal", "slots"), [(False, 20), (True, 12)])
+def test_six_deaths_in_a_row_shrink_slots_but_six_retries_do_not(is_fatal: bool, slots: int) -> None:
+    rates = [1.0] * 6
+    run = Simulation(EQUAL, most=20, is_fatal=is_fatal, failing=lambda now: rates.pop() if now > 15 and rates else 0.0)
+    assert run.run(16).slots(until=15)[-1] == 20
+    assert run.slots()[-1] == slots
+
+
+@pytest.mark.parametrize(("is_fatal", "hold_s"), [(False, 30), (True, 120)])
+def test_slots_stay_low_for_longer_after_deaths_than_after_retries(is_fatal: bool, hold_s: int) -> None:
+    run = Simulation(EQUAL, most=40, is_fatal=is_fatal, failing=lambda now: 15 < now < 15.2).run(15 + hold_s + 30)
+    assert run.slots(until=15)[-1] == 40
+    assert max(run.slots(since=16, until=15 + hold_s)) < 30
+    assert max(run.slots(since=15 + hold_s)) == 40
+
+
 def test_an_outage_takes_the_slots_back_to_ten_and_they_recover_after_it() -> None:
     run = Simulation(EQUAL, most=40, failing=lambda now: 15 < now < 40).run(150)
     assert (run.slots(until=15)[-1], run.slots(until=40)[-1], run.slots()[-1]) == (40, 10, 40)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_slots_keep_growing_at_a_steady_low_failure_rate(seed: int) -> None:
-    run = Simulation(EQUAL, seed, most=60, failing=lambda _: 0.05).run(100)
+@pytest.mark.parametrize("is_fatal", [False, True])
+def test_slots_keep_growing_at_a_steady_low_failure_rate(is_fatal: bool, seed: int) -> None:
+    run = Simulation(EQUAL, seed, most=60, is_fatal=is_fatal, failing=lambda _: 0.05).run(100)
     assert mean(run.slots(since=30)) > 50
 
 

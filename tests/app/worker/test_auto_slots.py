@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from echomq import Discard, EchoMQ, InvalidInputError, Snooze, Worker, admin, current_job, metrics
+from echomq.app.execution import django_connections
 from echomq.app.worker import auto_slots
 from echomq.app.worker.auto_concurrency import Reading
 from echomq.app.worker.concurrency_option import slot_range
@@ -35,8 +36,8 @@ class ManualRule:
     def completed(self, function: str, *_: float) -> None:
         self.ends.append(function)
 
-    def failed(self, *_: float) -> bool:
-        self.ends.append("failed")
+    def failed(self, *_: float, is_dead: bool) -> bool:
+        self.ends.append("died" if is_dead else "failed")
         return False
 
     def review(self, reading: Reading) -> None:
@@ -178,7 +179,7 @@ async def test_jobs_held_by_a_rate_or_concurrency_limit_neither_fill_new_slots_n
         assert (rule.readings[-1].running, mq.run(metrics.counts(queue)).active) == (25, 25)
 
 
-async def test_auto_concurrency_ignores_cancelled_discarded_batch_and_unknown_jobs(
+async def test_auto_concurrency_tells_deaths_from_retries_and_ignores_cancelled_batch_and_unknown_jobs(
     mq: EchoMQ, queue: str, rule: ManualRule
 ) -> None:
     @mq.job(name="ends", backoff=3_600)
@@ -195,9 +196,10 @@ async def test_auto_concurrency_ignores_cancelled_discarded_batch_and_unknown_jo
     async def batch(items: list[int]) -> None: ...
 
     mq.enqueue_many(map(ends.s, ["returns", "sleeps", "is cancelled", "raises", "snoozes", "discards"]))
+    ends.options(max_attempts=1).enqueue("raises")
     mq.enqueue_many([batch.s(1), batch.s(2), mq.remote("unknown").s()])
     await Worker(mq, concurrency="auto", burst=True, unknown_patience=0).serve()
-    assert Counter(rule.ends) == {"ends": 2, "failed": 3}
+    assert Counter(rule.ends) == {"ends": 2, "failed": 2, "died": 2}
 
 
 async def test_inspect_workers_shows_the_current_slot_count(
@@ -234,6 +236,36 @@ async def test_plain_functions_get_more_threads_which_end_when_idle(
             await until(lambda done=done: worker.consumers and worker.consumers[0].tally.completed == done)
             await until(lambda: not any(thread.is_alive() for thread in threads))
     assert len(threads) == 60
+
+
+@pytest.mark.parametrize("shrinks", ["after the jobs", "during the jobs"])
+async def test_surplus_threads_close_their_connections_and_end_when_the_slots_shrink(
+    mq: EchoMQ, queue: str, working, rule: ManualRule, monkeypatch: pytest.MonkeyPatch, shrinks: str
+) -> None:
+    go, threads, closed = threading.Event(), list[threading.Thread](), list[threading.Thread]()
+    monkeypatch.setattr(auto_slots, "_TICKS_TO_END_THREADS", 10**9)  # no thread ends just because it is idle
+    monkeypatch.setattr(django_connections, "close_all", lambda: closed.append(threading.current_thread()))
+
+    @mq.job(name="hold")
+    def hold() -> None:
+        threads.append(threading.current_thread())
+        go.wait()
+
+    mq.enqueue_many(hold.s() for _ in range(30))
+    rule.slots = 30
+    async with working(concurrency="auto", queues=[queue]) as worker:
+        try:
+            await until(lambda: len(threads) == 30)
+            if shrinks == "during the jobs":
+                rule.slots = 12
+                await rule.next_reading()
+        finally:
+            go.set()
+        await until(lambda: worker.consumers[0].tally.completed == 30)
+        rule.slots = 12
+        await until(lambda: sum(thread.is_alive() for thread in threads) <= 12)
+        ended = {thread for thread in threads if not thread.is_alive()}
+        assert (len(ended), set(closed) & set(threads)) == (18, ended)
 
 
 async def test_worker_is_stuck_only_if_timed_out_threads_hold_all_current_slots(

@@ -8,6 +8,7 @@ import time
 import pytest
 
 from echomq import EchoMQ, Worker, admin
+from echomq.app.execution import django_connections
 from echomq.app.worker import short_of_slots
 from support.consumer_scene import until
 
@@ -51,7 +52,24 @@ async def test_saturated_worker_suggests_a_higher_concurrency_once(
         assert "_watch" not in [task.get_coro().__qualname__ for task in asyncio.all_tasks()]
     [hint] = hints(caplog)
     assert hint.startswith(f"jobs of {queue} have waited")
-    assert "use --concurrency auto, or try --concurrency 20 instead of 4" in hint
+    assert "use --concurrency auto:20, or try --concurrency 20 instead of 4" in hint
+
+
+@pytest.mark.parametrize(("concurrency", "advised"), [(4, 20), (10, 25), (25, 125)])
+async def test_concurrency_hint_first_stops_at_25_if_django_has_no_connection_pool(
+    mq: EchoMQ,
+    working,
+    looks,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+    concurrency: int,
+    advised: int,
+) -> None:
+    monkeypatch.setattr(django_connections, "has_database_without_pool", lambda: True)
+    send(mq, concurrency + 1)
+    async with working(concurrency=concurrency, grace=0):
+        await until(lambda: hints(caplog))
+    assert f"auto:{advised}, or try --concurrency {advised} instead of {concurrency}" in hints(caplog)[0]
 
 
 async def test_concurrency_hint_is_also_logged_for_short_jobs(

@@ -45,10 +45,16 @@ _PERIOD_FACTOR: Final = 80
 _IDLE_S: Final = 10.0
 
 _TOLERATED_FAILURES: Final = 6
+_TOLERATED_RATE: Final = 0.03
+_DEATH_WEIGHT: Final = 2
+"""How many failed attempts a death counts as."""
 _MAX_USUAL_FAILURES: Final = 0.2
 """If this share of the jobs fails even with the minimum number of slots, no slots are added."""
 _FAILURE_MEMORY: Final = 200
+_SHARE_AFTER_FAILURES: Final = 0.9
+_SHARE_AFTER_DEATHS: Final = 0.6
 _FIRST_HOLD_S: Final = 30.0
+_FIRST_HOLD_AFTER_DEATHS_S: Final = 120.0
 _LONGEST_HOLD_S: Final = 600.0
 
 
@@ -101,6 +107,33 @@ class _Sample:
         return self.jobs >= _MIN_JOBS and sqrt(self.squares) <= max(_MAX_ERROR * self.weight, self.log_slowdown / 4)
 
 
+@dataclass(slots=True)
+class _FailureRate:
+    """Compares how often jobs fail, or die, with how often they do so with the minimum number of slots."""
+
+    weight: int
+    usual: float = 1.0
+    """A moving average of the rate. It starts with one failure, since a few successes prove little."""
+    usual_jobs: int = 1
+    excess: float = 0.0
+    """The number of recent failures in excess of the tolerated rate."""
+
+    def add_usual(self, *, failed: bool) -> None:
+        self.usual_jobs = min(self.usual_jobs + 1, _FAILURE_MEMORY)
+        self.usual += (failed - self.usual) / self.usual_jobs
+
+    def add(self, *, failed: bool) -> None:
+        self.excess = max(self.excess + failed - (2 * self.usual + _TOLERATED_RATE / self.weight), 0.0)
+
+    @property
+    def is_too_high(self) -> bool:
+        """Whether the rate has been noticeably higher since slots were added.
+
+        The threshold grows with the usual rate, so that a chance streak of failures doesn't reach it.
+        """
+        return self.excess > _TOLERATED_FAILURES / self.weight + 100 * self.usual
+
+
 class AutoConcurrency:
     """Chooses `slots` between `least` and `most`. Report every job that ends, and call `review` often."""
 
@@ -116,10 +149,7 @@ class AutoConcurrency:
         self._period_s = _MIN_PERIOD_S
         self._sample = _Sample(start, is_settled=False)
         self._changed_at = self._busy_at = start.now
-        self._excess_failures = 0.0
-        """The number of recent failures in excess of the tolerated number."""
-        self._usual_failures, self._usual_ended = 1.0, 1
-        """A moving average of the failure rate. It starts with one failure, since a few successes prove little."""
+        self._failures, self._deaths = _FailureRate(weight=1), _FailureRate(weight=_DEATH_WEIGHT)
         self._holds_until, self._hold_s = -inf, _FIRST_HOLD_S
 
     def completed(self, function: object, took_s: float, now: float) -> None:
@@ -139,13 +169,13 @@ class AutoConcurrency:
         sample.log_slowdown += log_slowdown
         sample.squares += log_slowdown * log_slowdown
 
-    def failed(self, took_s: float, now: float) -> bool:
+    def failed(self, took_s: float, now: float, *, is_dead: bool = False) -> bool:
         """Record a failed job, and return whether to call `review` immediately.
 
         The review is urgent because an overloaded service refuses requests quickly, so one slot too many could fail a
         whole backlog.
         """
-        self._count(took_s, now, failed=True)
+        self._count(took_s, now, failed=True, is_dead=is_dead)
         return self._fails_too_often()
 
     def review(self, reading: Reading) -> None:
@@ -168,30 +198,31 @@ class AutoConcurrency:
         elif sample.is_conclusive:
             self._end_step(reading)
 
-    def _count(self, took_s: float, now: float, *, failed: bool) -> None:
+    def _count(self, took_s: float, now: float, *, failed: bool, is_dead: bool = False) -> None:
         if now - took_s < self._changed_at:
             return  # the job started before the number of slots last changed
-        if self.slots > self._least:
-            self._excess_failures = max(self._excess_failures + failed - (2 * self._usual_failures + 0.03), 0.0)
+        if self.slots == self._least:
+            self._failures.add_usual(failed=failed)
+            self._deaths.add_usual(failed=is_dead)
         else:
-            self._usual_ended = min(self._usual_ended + 1, _FAILURE_MEMORY)
-            self._usual_failures += (failed - self._usual_failures) / self._usual_ended
+            self._failures.add(failed=failed)
+            self._deaths.add(failed=is_dead)
 
     def _fails_too_often(self) -> bool:
-        """Whether jobs have been failing noticeably more often since slots were added.
-
-        The threshold grows with the usual failure rate, so that a chance streak of failures doesn't reach it.
-        """
-        return self._excess_failures > _TOLERATED_FAILURES + 100 * self._usual_failures
+        return self._failures.is_too_high or self._deaths.is_too_high
 
     def _back_off(self, reading: Reading) -> None:
         """Remove slots because too many jobs are failing, and don't add them again for a while.
 
-        The worker returns to its previous number of slots, or fewer. The pause gets longer each time this happens.
+        The worker returns to its previous number of slots, or fewer. The pause gets longer each time this happens. If
+        the jobs are dying, the worker stays further from the limit that it has hit, and for longer.
         """
+        share = _SHARE_AFTER_FAILURES
+        if self._deaths.is_too_high:
+            share, self._hold_s = _SHARE_AFTER_DEATHS, max(self._hold_s, _FIRST_HOLD_AFTER_DEATHS_S)
         if reading.now >= self._holds_until:
             self._holds_until, self._hold_s = reading.now + self._hold_s, min(2 * self._hold_s, _LONGEST_HOLD_S)
-        self._resize(min(self._previous_slots, self.slots * 9 // 10), reading)
+        self._resize(min(self._previous_slots, int(self.slots * share)), reading)
         self._ceiling = self.slots
 
     def _must_measure_again(self, reading: Reading) -> bool:
@@ -227,7 +258,7 @@ class AutoConcurrency:
         slowdown = exp(sample.log_slowdown / sample.weight) - load * _LOOP_DELAY_S * sample.jobs / sample.weight
         factor = _GROWTH if slowdown < _FULL_GROWTH_BELOW else max(_TARGET_SLOWDOWN / slowdown, 0.5)
         has_backlog = sample.with_backlog >= 0.8 * sample.readings
-        if not (has_backlog and load < _BUSY_LOAD and self._usual_failures < _MAX_USUAL_FAILURES):
+        if not (has_backlog and load < _BUSY_LOAD and self._failures.usual < _MAX_USUAL_FAILURES):
             factor = min(factor, 1.0)
         self._resize(round(self.slots * factor), reading)
 
@@ -236,4 +267,4 @@ class AutoConcurrency:
         self._sample = _Sample(reading, is_settled=slots == self.slots and self._usual_until is not None)
         if slots != self.slots:
             self._previous_slots, self.slots, self._changed_at = self.slots, slots, reading.now
-            self._excess_failures = 0.0
+            self._failures.excess = self._deaths.excess = 0.0

@@ -18,7 +18,7 @@ from echomq.app.worker.auto_concurrency import AutoConcurrency, Reading
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer.consumer import Consumer, has_backlog, make_resizable
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
-from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Retry, Waiting
+from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Retry, Waiting, is_last_attempt
 from echomq.runtime.thread_pool import ThreadPool
 from echomq.runtime.timed_out_threads import TimedOutThreads
 
@@ -72,7 +72,7 @@ class AutoSlots:
             return  # the job never ran, or was cancelled
         if outcome in _SUCCESSES:
             self._rule.completed(run.job.name, now - active.claimed_at, now)
-        elif outcome in _FAILURES and self._rule.failed(now - active.claimed_at, now):
+        elif outcome in _FAILURES and self._rule.failed(now - active.claimed_at, now, is_dead=_dies(active)):
             self._review()
             log.info("jobs fail or snooze more often than usual: it now runs %d at once", self._rule.slots)
         if now >= self._review_at:
@@ -103,3 +103,13 @@ class AutoSlots:
                 timed_out.slots = count
             for slots in self._queue_slots:
                 slots.resize(count)
+        # An idle thread may keep a database connection that a job or another program needs. A surplus thread that is
+        # still busy ends at a later review.
+        self._threads.end_threads_above(count)
+
+
+def _dies(active: ActiveJob) -> bool:
+    outcome = active.outcome
+    if isinstance(outcome, Retry):
+        return is_last_attempt(active.job.failures, outcome.max_attempts)
+    return isinstance(outcome, Bury)

@@ -12,7 +12,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Final, TypeAlias
 
-from echomq.app.worker.concurrency_option import AUTO_MAX
+from echomq.app.worker.concurrency_option import advised_max
 from echomq.identity.errors import EchoMQError
 from echomq.runtime.consumer.consumer import Consumer
 
@@ -55,16 +55,16 @@ async def _watch(full: Callable[[], Consumers], concurrency: int) -> None:
         load = (_processor_s() - cpu_at_start) / (monotonic() - started_at)
         if load < _MOSTLY_IDLE and (queue := await _queue_with_backlog(consumers)) is not None:
             factor = min(int(2 * _MOSTLY_IDLE / max(load, 0.01)), _MAX_FACTOR)
-            auto = "auto" if concurrency * factor <= AUTO_MAX else f"auto:{concurrency * factor}"
+            most = advised_max(concurrency, concurrency * factor)
             log.warning(
                 "jobs of %s have waited for over %g s while this worker's slots were all busy and it used %.0f%% of a "
-                "processor: use --concurrency %s, or try --concurrency %d instead of %d, if what the jobs wait for can "
-                "take that many at once",
+                "processor: use --concurrency auto:%d, or try --concurrency %d instead of %d, if what the jobs wait "
+                "for can take that many at once from every worker",
                 queue,
                 PATIENCE_S,
                 load * 100,
-                auto,
-                concurrency * factor,
+                most,
+                most,
                 concurrency,
             )
             return

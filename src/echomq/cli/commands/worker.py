@@ -41,7 +41,8 @@ def worker(
             "-c",
             parser=_concurrency,
             metavar="N|auto[:MAX]",
-            help="Jobs that run at once, over all queues. With auto it varies from 10 to MAX, by default 200.",
+            help="Jobs that run at once, over all queues. With auto it varies from 10 to MAX, by default 200, or "
+            "25 if Django has a database without a connection pool.",
         ),
     ] = 10,
     queue: Annotated[
