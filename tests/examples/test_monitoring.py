@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 import subprocess
+import textwrap
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -75,6 +76,46 @@ def test_each_queue_problem_fires_one_alert_and_a_healthy_queue_fires_none(tmp_p
 
     cases = {"rule_files": [str(FOLDER / "alerts.yml")], "tests": [case(each) for each in (None, *QueueProblem)]}
     (tmp_path / "cases.json").write_text(json.dumps(cases))
+    promtool("test", "rules", tmp_path / "cases.json")
+
+
+@pytest.mark.extra
+def test_autoscaling_query_of_the_manual_returns_the_number_of_workers_needed(tmp_path: Path) -> None:
+    trigger = (ROOT / "docs" / "deploying.md").read_text().split("minReplicaCount: 0\n")[1].split("```")[0]
+    assert 'ignoreNullValues: "false"' in trigger
+    assert 'threshold: "1"' in trigger
+    query = textwrap.dedent(trigger.split("query: |\n")[1])
+
+    # Each case has five minutes of scrapes, as (queue, demand, completed jobs), and the result at their end.
+    still, rising = "7x20", "0+5x20"
+    cases: dict[str, tuple[list[tuple[str, str, str]], float | None]] = {
+        "no exporter": ([], None),
+        "the exporter has just gone": ([("mail", "190x18 stale", "0+5x18 stale")], None),
+        "two exporters": ([("mail", "30x20", rising)] * 2, 3),
+        "one of two exporters has gone": ([("mail", "90x9 stale", "7x9 stale"), ("mail", "30x20", still)], 3),
+        "idle": ([("mail", "0x20", still)], 0),
+        "idle for over two minutes": ([("mail", "0x20", "0+5x10 50x9")], 0),
+        "idle without a counter": ([("mail", "0x20", "_")], 0),
+        "work at the first scrape": ([("mail", "_x20 25", "_x20 0")], 2.5),
+        "one job": ([("mail", "1x20", still)], 0.1),
+        "a worker keeps up": ([("mail", "0x20", rising)], 1),
+        "a worker keeps up with a batch": ([("embed", "0x20", rising)], 1),
+        "one worker is exactly full": ([("mail", "10x20", rising)], 1),
+        "a batch": ([("embed", "640x20", rising)], 5),
+        "several queues": ([("default", "5x20", still), ("mail", "10x20", still), ("embed", "64x20", still)], 2),
+        "another deployment's queue": ([("mail", "0x20", still), ("mailing", "500x20", rising)], 0),
+    }
+    # The cases share one test, 15 minutes apart, because promtool is slow to set up each test.
+    series, checks = [], []
+    for number, (scrapes, needed) in enumerate(cases.values(), 1):
+        for exporter, (queue, demand, completed) in enumerate(scrapes):
+            labels = f'{{queue="{queue}", instance="{number}-{exporter}"}}'
+            series.append({"series": f"echomq_demand_jobs{labels}", "values": f"_x{60 * number} {demand}"})
+            series.append({"series": f"echomq_completed_total{labels}", "values": f"_x{60 * number} {completed}"})
+        samples = [] if needed is None else [{"labels": "{}", "value": needed}]
+        checks.append({"expr": query, "eval_time": f"{15 * number + 5}m", "exp_samples": samples})
+    test = {"interval": "15s", "input_series": series, "promql_expr_test": checks}
+    (tmp_path / "cases.json").write_text(json.dumps({"tests": [test]}))
     promtool("test", "rules", tmp_path / "cases.json")
 
 

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -12,13 +15,17 @@ from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
 from echomq import EchoMQ, InvalidInputError, admin, jobs, mint
+from echomq.app.inspect.queues import explained
 from echomq.prometheus import Collector
 from echomq.protocol.keys import keys
-from echomq.protocol.verbs import history
+from echomq.protocol.verbs import history, workers
+from echomq.protocol.views import queue_view
 from echomq.wire import Connector
 from support.apps import burst
 from support.deployments.cluster import ClusterServers
+from support.frozen_clock import FrozenClock
 from support.servers import Server, wait_until
+from support.subprocesses import Process
 
 DOWN = {("up",): 0}
 
@@ -186,3 +193,126 @@ def test_demand_gauge_counts_due_and_active_jobs_and_is_zero_when_idle_or_paused
         work.enqueue()
         mq.run(jobs.claim(queue))
         assert scrape()["demand_jobs", queue] == 1
+
+
+@pytest.fixture(scope="module")
+def clock(tmp_path_factory: pytest.TempPathFactory) -> FrozenClock:
+    return FrozenClock(tmp_path_factory.mktemp("clock"))
+
+
+def gauges(mq: EchoMQ, queue: str) -> tuple[float, float]:
+    """Return the claimable jobs and the demand."""
+    found = scraper(mq)()
+    return found["claimable_jobs", queue], found["demand_jobs", queue]
+
+
+@pytest.mark.parametrize(
+    ("limit", "after_each_claim"),
+    [(None, [(5, 5), (4, 5), (3, 5), (2, 5)]), (3, [(3, 3), (2, 3), (1, 3), (0, 3)]), (9, [(5, 5), (4, 5)])],
+)
+def test_gauges_respect_a_lanes_rate_and_limit(
+    server: Server, queue: str, limit: int | None, after_each_claim: list[tuple[int, int]]
+) -> None:
+    with EchoMQ(server.url, default_queue=queue) as mq:
+        call = mq.job(name="call", lane="api", lane_rate="5/1h", lane_limit=limit)(lambda: None)
+        mq.enqueue_many([call.s()] * 30)
+        for right in after_each_claim:
+            assert gauges(mq, queue) == right
+            assert [lane.claimable for lane in mq.inspect.lanes(queue)] == [right[0]]
+            mq.run(jobs.claim(queue))
+
+
+@pytest.mark.parametrize("held_by", ["lanes", "sampled lanes", "queue"])
+def test_backlog_under_a_rate_needs_a_worker_from_a_minute_before_the_rate_allows_a_start(
+    start_server: Callable[..., Server], clock: FrozenClock, monkeypatch: pytest.MonkeyPatch, held_by: str
+) -> None:
+    if held_by == "sampled lanes":
+        for name in ("overview.MANY_LANES", "queues.MANY_LANES", "queues._SAMPLE", "queues._SMALLEST_SAMPLE"):
+            monkeypatch.setattr(f"echomq.app.inspect.{name}", 3)
+    began_ms = time.time_ns() // 1_000_000
+    clock.set(began_ms)
+    with EchoMQ(start_server(environment=clock.environment).url, default_queue="q") as mq:
+        call = mq.job(name="call", lane="tenant", lane_rate=None if held_by == "queue" else "2/1h")(lambda: None)
+        if held_by == "queue":
+            mq.queue("q").set(rate="16/1h")
+        mq.enqueue_many([call.options(lane=f"tenant-{n % 8}").s() for n in range(80)])
+        assert mq.queue("q").info().lanes_estimated == (held_by == "sampled lanes")
+        assert gauges(mq, "q") == (16, 16)
+        for _ in range(16):
+            claimed = mq.run(jobs.claim("q"))
+            mq.run(jobs.complete("q", claimed.id, claimed.token))
+        assert gauges(mq, "q") == (0, 0)
+        clock.set(began_ms + 3_570_000)
+        assert gauges(mq, "q") == (0, 1)
+        mq.queue("q").pause()
+        assert gauges(mq, "q") == (0, 0)
+        mq.queue("q").resume()
+        clock.set(began_ms + 3_601_000)
+        assert gauges(mq, "q") == (16, 16)
+
+
+def test_gauges_follow_an_operators_rate_that_is_already_used_up(server: Server, queue: str) -> None:
+    with EchoMQ(server.url, default_queue=queue) as mq:
+        mq.enqueue_many([mq.job(name="call", lane="api", lane_rate="5/1h")(lambda: None).s()] * 30)
+        mq.run(jobs.claim_many(queue, 3))
+        mq.lane("api").rate("2/1h")
+        assert gauges(mq, queue) == (0, 3)
+        assert "rate" in mq.queue(queue).info().why
+        mq.lane("api").rate("10/1h")
+        assert gauges(mq, queue) == (7, 10)
+
+
+def test_due_jobs_count_as_one_only_if_a_lane_has_a_rate_or_limit(server: Server, queue: str) -> None:
+    with EchoMQ(server.url, default_queue=queue) as mq:
+        soon = mq.job(name="call")(lambda: None).after(seconds=0.2)
+        mq.enqueue_many([soon.s()] * 30)
+        wait_until(lambda: gauges(mq, queue)[1] == 30)
+        rated = mq.job(name="rated", lane="api", lane_rate="5/1h")(lambda: None).after(seconds=0.2)
+        mq.enqueue_many([rated.s()] * 30)
+        wait_until(lambda: mq.run(queue_view.queue(queue)).due == 60)
+        assert gauges(mq, queue) == (0, 1)
+
+
+def test_not_loaded_is_reported_only_while_no_live_worker_can_run_the_next_job(server: Server, queue: str) -> None:
+    failed = '{"jobs": ["predict"], "cannot_run": ["predict"], "load_problem": "no weights"}'
+    with (
+        EchoMQ(server.url, default_queue=queue) as mq,
+        mock.patch("echomq.integrations.prometheus.explained", wraps=explained) as reads_next_jobs,
+    ):
+        scrape, problem = scraper(mq), ("problem", queue, "not_loaded")
+        mq.run(workers.beat(queue, "a", failed))
+        assert problem not in scrape()
+        mq.job(name="predict")(lambda: None).enqueue()
+        assert scrape()[problem] == 1
+        reads_next_jobs.reset_mock()
+        mq.run(workers.beat(queue, "b", '{"jobs": ["predict"], "load_problem": null}'))
+        assert problem not in scrape()
+        assert not reads_next_jobs.called
+        mq.run(workers.beat(queue, "b", failed))
+        assert scrape()[problem] == 1
+
+
+MODEL_TASKS = """
+import os
+from pathlib import Path
+from echomq import Depends, EchoMQ
+
+mq = EchoMQ(os.environ["ECHOMQ_URL"], default_queue=os.environ["QUEUE"])
+
+def load():
+    return Path(__file__).with_name("weights").read_text()
+
+@mq.job(name="predict", process=True)
+def predict(model=Depends(load, scope="worker")): ...
+"""
+
+
+@pytest.mark.slow
+def test_not_loaded_is_reported_until_a_workers_job_process_loads(server: Server, queue: str, tmp_path: Path) -> None:
+    with EchoMQ(server.url, default_queue=queue) as mq, closing(Process(tmp_path, MODEL_TASKS, server, queue)):
+        scrape, problem = scraper(mq), ("problem", queue, "not_loaded")
+        mq.job(name="predict")(lambda: None).enqueue()
+        wait_until(lambda: problem in scrape())
+        (tmp_path / "weights").touch()
+        wait_until(lambda: scrape()["completed_total", queue] == 1)
+        assert problem not in scrape()

@@ -11,7 +11,7 @@ from echomq.app.client.client import Client
 from echomq.app.inspect.health import QueueProblem, problems
 from echomq.app.inspect.overview import QueueOverview
 from echomq.app.inspect.queue_names import all_queues
-from echomq.app.inspect.queues import overviews
+from echomq.app.inspect.queues import explained, overviews
 from echomq.app.inspect.server_memory import any_is_full
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.integrations.extras import needs
@@ -30,7 +30,7 @@ log: Final = logging.getLogger("echomq.prometheus")
 NameTotals: TypeAlias = tuple[str, str, history.Totals]
 """A queue, a job name, and its running totals."""
 Problems: TypeAlias = Mapping[str, Sequence[QueueProblem]]
-"""The problems that `echomq health` finds, by queue. If the server has no queues, its problems are under the key ""."""
+"""The problems, by queue. If the server has no queues, its problems are under the key ""."""
 
 _Family: TypeAlias = type[GaugeMetricFamily | CounterMetricFamily]
 
@@ -113,7 +113,7 @@ class Collector(registry.Collector):
             if queue not in self._unreadable:
                 log.warning("queue %s is left out until it can be read: %s", queue, reason)
         self._unreadable = {queue for queue, _ in refusals}
-        found = {overview.queue: problems(overview) for overview in queues}
+        found = dict((yield from together(map(_problems_of, queues))))
         found |= {queue: (QueueProblem.UNREADABLE,) for queue, _ in refusals}
         if not found and (yield from any_is_full()):
             found[""] = (QueueProblem.SERVER_FULL,)
@@ -130,6 +130,15 @@ class Collector(registry.Collector):
         )
 
 
+def _problems_of(overview: QueueOverview) -> Plan[tuple[str, Sequence[QueueProblem]]]:
+    """Return a queue's name and problems. Its next jobs are read only if every live worker has a load problem."""
+    not_loaded = False
+    if overview.seen.workers_not_loaded:
+        info = yield from or_refusal(explained(overview))
+        not_loaded = not isinstance(info, ServerError) and QueueProblem.NOT_LOADED in info.problems
+    return overview.queue, problems(overview, not_loaded=not_loaded)
+
+
 def _running_totals(queue: str) -> Plan[list[NameTotals]]:
     names = yield from history.names(queue)
     found = yield from together(one(history.running_totals(queue, name)) for name in names)
@@ -141,7 +150,7 @@ def _up(value: int | None) -> Metric:
 
 
 def _problems(found: Problems) -> Metric:
-    family = GaugeMetricFamily("echomq_problem", "1 for each that `echomq health` finds.", labels=["queue", "problem"])
+    family = GaugeMetricFamily("echomq_problem", "1 for each problem that a queue has.", labels=["queue", "problem"])
     for queue, queue_problems in found.items():
         for problem in queue_problems:
             family.add_metric([queue, problem.value], 1)

@@ -33,6 +33,9 @@ _OLDEST_LANES: Final = 10
 The lanes with the oldest job ids are chosen.
 """
 
+_OPENS_SOON_MS: Final = 60_000
+"""If a rate limit lets a waiting job start within this time, the queue still needs a worker."""
+
 
 def job_name(job: JobView) -> str | None:
     """Return the job's name, or None if its payload is not an envelope."""
@@ -105,7 +108,7 @@ class Backlog:
     """The earliest due time of these jobs."""
     lanes: int = 0
     servable: int = 0
-    """How many of these jobs may start under their lanes' limits."""
+    """How many of these jobs may start under their lanes' concurrency and rate limits."""
     names: tuple[str, ...] = ()
     """The names of some of the lanes, those with the oldest jobs first."""
     opens_ms: int | None = None
@@ -151,10 +154,27 @@ class QueueOverview:
 
     @property
     def demand(self) -> int:
-        """How much work needs a worker now. Due scheduled jobs count too, because only workers make them pending."""
+        """How much work needs a worker now. It is at least 1 while a rate limit is about to let a waiting job start.
+
+        Due scheduled jobs count too, because only workers make them pending. Their lanes are not known here, so if any
+        lane has a limit, they count as one job: enough to start a worker, which makes them pending.
+        """
         seen = self.seen
-        may_start = min([self.servable + seen.due, *room(seen).values()])
-        return may_start + seen.active + seen.outbox + seen.unfinished_sends
+        due = seen.due - max(seen.due_maybe_held - 1, 0)
+        may_start = min([self.servable + due, *room(seen).values()])
+        return max(may_start + seen.active + seen.outbox + seen.unfinished_sends, int(self._rate_opens_soon))
+
+    @property
+    def _rate_opens_soon(self) -> bool:
+        """Whether jobs wait for the rate limit of the queue or of a lane, and one of them may start soon."""
+        seen = self.seen
+        waits_ms = [
+            hold.opens_ms - seen.now_ms for hold in self.in_lanes if hold.why is HoldReason.LANE_RATE and hold.opens_ms
+        ]
+        if self.servable:
+            waits_ms.append(0)
+        queue_wait_ms = seen.rate_whole_in_ms if HoldReason.RATE in queue_holds(seen) else 0
+        return not seen.paused and any(max(wait_ms, queue_wait_ms) <= _OPENS_SOON_MS for wait_ms in waits_ms)
 
     @property
     def blocked_lanes(self) -> list[Backlog]:

@@ -95,6 +95,12 @@ class QueueView:
     """The number of scheduled jobs and schedules that are due."""
     unfinished_sends: int
     """The number of flows and callbacks that a worker has yet to add."""
+    workers_not_loaded: bool
+    """Whether the queue has live workers, but each has a job process that has not loaded."""
+    is_incomplete_copy: bool
+    """Whether `echomq copy` has begun to write the queue to this server, but has not finished."""
+    due_maybe_held: int
+    """The due scheduled jobs that a lane may hold back: all if any lane has a limit, rate or timed pause, else 0."""
 
     @property
     def schedules(self) -> int:
@@ -111,6 +117,15 @@ def dead_warning(name: str, dead: int) -> str:
     """Return the warning that a queue's dead jobs are piling up, with the command that sets a limit."""
     command = f"echomq set {shlex.quote(name)} --keep-dead 10000 --keep-dead-for 7d"
     return f"{dead:,} dead jobs are kept without a limit; to set one: {command}"
+
+
+def copy_warning(name: str) -> str:
+    """Return the warning that a queue is an incomplete copy, with the two ways to end that."""
+    return (
+        "it is an incomplete copy, so jobs may be missing: keep the old server, and either repeat `echomq copy` with "
+        "--restart, which deletes the jobs sent here since, "
+        f"or accept the queue as it is with DEL {keys(name).copying}"
+    )
 
 
 def minted_ms(job_id: str) -> int | None:
@@ -180,7 +195,7 @@ def _queue_view(reply: Reply) -> QueueView:
     items = as_list(reply)
     numbers = iter([as_int(item) for item in items[:17]])
     heads = iter([score_ms(item) for item in items[19:23]])
-    meta = pairs(items[32:])
+    meta = pairs(items[35:])
     return QueueView(
         now_ms=next(numbers),
         pending=next(numbers),
@@ -214,6 +229,9 @@ def _queue_view(reply: Reply) -> QueueView:
         blocked_entries=as_int(items[29]),
         due=as_int(items[30]),
         unfinished_sends=as_int(items[31]),
+        workers_not_loaded=bool(as_int(items[32])),
+        is_incomplete_copy=bool(as_int(items[33])),
+        due_maybe_held=as_int(items[34]),
         paused="paused" in meta,
         settings=_settings(meta),
     )

@@ -8,7 +8,7 @@
 --   rate, each code, operator or nil
 -- A rest whose time is over is ignored, so that the lane's jobs are shown as waiting for a worker.
 -- @include lane_rules
--- @include lane_rate
+-- @include lane_rate_room
 -- @include head_times
 any_resting = false
 local out = {}
@@ -24,7 +24,7 @@ for i, group in ipairs(ARGV) do
     group, redis.call('ZCARD', lane), oldest,
     redis.call('HGET', base .. 'gactive', group), limit,
     redis.call('HGET', base .. 'gweight', group), redis.call('HGET', base .. 'lanes', group),
-    redis.call('SISMEMBER', base .. 'paused', group), opens > now and 0 or lane_claimable(group),
+    redis.call('SISMEMBER', base .. 'paused', group), opens > now and 0 or within_rate(rate, lane_claimable(group)),
     opens > now and opens, rest == opens and said[4], times,
     rate and rate.most or false, rate and rate.period or false,
     is_operators(limit, said[2]) and 'operator' or tonumber(limit or nil) and 'code' or false,

@@ -10,8 +10,9 @@
 --   ends; the oldest flat id and the earliest scheduled id or ''; the first score of active, schedule, repeat, cron or
 --   ''; the size of metrics:failing; head_times of pending; 1 if every live worker is stuck; the size of flow:parents;
 --   the unexpired entries of completed:ends; the cancelled count; the due entries of metrics:blocked; the number of due
---   jobs and schedules; the number of flows and callbacks that a worker must finish; then field, value ... of meta.
---   Here cron includes plans.
+--   jobs and schedules; the number of flows and callbacks that a worker must finish; 1 if every live worker has a load
+--   problem; 1 if the queue is an incomplete copy; the number of due jobs, or 0 if glimit is empty; then field,
+--   value ... of meta. Here cron includes plans.
 -- @include now
 -- @include key_prefix
 -- @include best_effort
@@ -28,7 +29,8 @@ for _, name in ipairs({ 'completed', 'failed' }) do
   add(tonumber(redis.call('HGET', base .. 'metrics:' .. name, 'count') or nil) or 0)
 end
 for _, name in ipairs({ 'outbox', 'rejected' }) do add(redis.call('LLEN', base .. 'flow:' .. name)) end
-add(redis.call('LLEN', base .. 'ring') + redis.call('SCARD', base .. 'paused') + redis.call('HLEN', base .. 'glimit'))
+local limited_lanes = redis.call('HLEN', base .. 'glimit')
+add(redis.call('LLEN', base .. 'ring') + redis.call('SCARD', base .. 'paused') + limited_lanes)
 -- A worker with active jobs and no heartbeat for longer than a lease does not count as alive, since other workers may
 -- take its jobs. Neither does an entry that another client left with a score far in the future.
 local alive = redis.call('ZCOUNT', base .. 'workers', now - tonumber(ARGV[1]), now + tonumber(ARGV[1]))
@@ -43,25 +45,31 @@ for i = 1, #found, 2 do
 end
 add(alive)
 
--- Whether every live worker is stuck. Stops at the first one that is not, and decodes only the few heartbeats that
--- mention `stuck`.
-local function all_stuck()
-  if alive < 1 then return false end
+-- Return whether every live worker is stuck, and whether every live worker has a load problem. Stops as soon as neither
+-- can be true, and decodes only the few heartbeats that mention one of the two fields.
+local function all_in_trouble()
+  if alive < 1 then return false, false end
   local recent = redis.call('ZRANGE', base .. 'workers', now - tonumber(ARGV[1]), now + tonumber(ARGV[1]), 'BYSCORE')
-  local others = 0
+  local not_alive, not_stuck, loaded = #recent - alive, 0, 0
   for _, name in ipairs(recent) do
     local text, read, info = best_effort('HGET', base .. 'workers:info', name) or '', false, nil
-    if string.find(text, '"stuck"', 1, true) then read, info = pcall(cjson.decode, text) end
-    if not (read and type(info) == 'table' and info.stuck == true) then others = others + 1 end
-    if others > #recent - alive then return false end
+    if string.find(text, '"stuck"', 1, true) or string.find(text, '"load_problem"', 1, true) then
+      read, info = pcall(cjson.decode, text)
+    end
+    if not (read and type(info) == 'table') then info = {} end
+    if info.stuck ~= true then not_stuck = not_stuck + 1 end
+    if type(info.load_problem) ~= 'string' then loaded = loaded + 1 end
+    if math.min(not_stuck, loaded) > not_alive then break end
   end
-  return true
+  return not_stuck <= not_alive, loaded <= not_alive
 end
+local all_stuck, none_loaded = all_in_trouble()
 
 add(redis.call('ZCARD', base .. 'workers'))
 add(redis.call('ZCOUNT', base .. 'active', '-inf', now))
-add(tonumber(redis.call('GET', base .. 'limiter') or nil) or 0)
-add(math.max(redis.call('PTTL', base .. 'limiter'), 0))
+local started = redis.call('GET', base .. 'limiter')
+add(tonumber(started or nil) or 0)
+add(started and math.max(redis.call('PTTL', base .. 'limiter'), 0) or 0)
 local times, oldest = head_times(base .. 'pending', 50, out[2])
 add(oldest)
 add(redis.call('ZRANGE', base .. 'schedule', 0, 0)[1] or '')
@@ -72,7 +80,7 @@ local plan = redis.call('ZRANGE', base .. 'plans', 0, 0, 'WITHSCORES')[2]
 if plan and (out[#out] == '' or tonumber(plan) < tonumber(out[#out])) then out[#out] = plan end
 add(best_effort('ZCARD', base .. 'metrics:failing') or 0)
 add(times)
-add(all_stuck() and 1 or 0)
+add(all_stuck and 1 or 0)
 add(best_effort('ZCARD', base .. 'flow:parents') or 0)
 add(best_effort('ZCOUNT', base .. 'completed:ends', now, '+inf') or 0)
 add(tonumber(redis.call('HGET', base .. 'metrics:failed', 'cancelled') or nil) or 0)
@@ -80,7 +88,11 @@ add(tonumber(redis.call('HGET', base .. 'metrics:failed', 'cancelled') or nil) o
 local function due_in(name) return best_effort('ZCOUNT', base .. name, '-inf', now) or 0 end
 
 add(due_in('metrics:blocked'))
-add(due_in('schedule') + due_in('repeat') + due_in('cron') + due_in('plans'))
+local due_jobs = due_in('schedule')
+add(due_jobs + due_in('repeat') + due_in('cron') + due_in('plans'))
 add(due_in('flow:backup') + (best_effort('LLEN', base .. 'flow:adding') or 0) + (best_effort('LLEN', base .. 'owed') or 0))
+add(none_loaded and 1 or 0)
+add(redis.call('EXISTS', base .. 'copying'))
+add(limited_lanes > 0 and due_jobs or 0)
 for _, each in ipairs(redis.call('HGETALL', base .. 'meta')) do add(each) end
 return out
