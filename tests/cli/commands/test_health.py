@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from echomq.protocol.verbs import admin, jobs, lanes, workers
+from echomq.protocol.verbs import admin, copying, jobs, lanes, workers
 from support.servers import wait_until
 from support.subprocesses import SOURCE
 
@@ -228,3 +228,13 @@ def test_many_dead_jobs_are_reported_but_health_exits_0(
     assert (result.code, "2 dead jobs" in result.out) == (0, True)
     assert run_cli(*result.out.partition(": echomq ")[2].split()).code == 0
     assert run_cli("health", "--json").json["queues"][0]["dead_warning"] is None
+
+
+def test_health_mentions_an_incomplete_copy_and_keeps_its_exit_code(run_cli: Any, shop: Any) -> None:
+    shop.run(copying.mark_incomplete(shop.queue))
+    shop.run(workers.beat(shop.queue, "worker", "{}"))
+    for arguments in ((), ("--json",)):
+        result = run_cli("health", *arguments)
+        assert (result.code, "incomplete copy" in result.out) == (0, True)
+    shop.run(copying.mark_complete(shop.queue))
+    assert "copy" not in run_cli("health").out

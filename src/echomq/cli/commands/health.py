@@ -166,6 +166,7 @@ def _verdict(overview: QueueOverview, late_ms: int) -> Verdict:
     from echomq.app.inspect.health import QueueProblem, problems
     from echomq.app.inspect.why import SERVER_FULL
     from echomq.cli.queue_rows import failing_note
+    from echomq.protocol.views.queue_view import copy_warning
 
     found = problems(overview, late_ms=late_ms)
     notes = (
@@ -173,6 +174,7 @@ def _verdict(overview: QueueOverview, late_ms: int) -> Verdict:
         SERVER_FULL if QueueProblem.SERVER_FULL in found else None,
         failing_note(overview) if overview.failing.jobs else None,
         overview.dead_warning,
+        copy_warning(overview.queue) if overview.seen.is_incomplete_copy else None,
     )
     return Verdict(
         overview.queue, min((_CODES[problem] for problem in found), default=HEALTHY), "; ".join(filter(None, notes))
