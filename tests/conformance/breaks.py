@@ -38,6 +38,9 @@ BREAKS = [
         "a lane waits for no job that is gone", ("cancel_job",), r"  end_wait_for_gone_job\(group\)", "", {"lane_wait"}
     ),
     Break("a lane waits for a job that is put off", ("put_off",), r"if due > now then", "if false then", {"put_off"}),
+    Break(
+        "a recall ends only a decline's delay", ("recall",), r"if tonumber\(due\) ~=", "if false and 0 ~=", {"decline"}
+    ),
     Break("promote keeps a priority", ("promote",), r"flat, 1, priorities\)", "flat, 1, {})", {"priority"}),
     Break("retry asks for the token", ("retry",), r"if row\[1\] ~= token then", "if false then", {"stale"}),
     Break(

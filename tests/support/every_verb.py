@@ -17,6 +17,7 @@ from echomq.protocol.verbs import (
     admission,
     callbacks,
     cron,
+    declined,
     flows,
     for_tests,
     history,
@@ -133,6 +134,17 @@ def _awaited(scene: Scene) -> str:
     _ruled(scene)
     scene.run(_retry_in_order(scene, job_id))
     return job_id
+
+
+def decline(scene: Scene, job_id: str, token: int = 1, **options: Any) -> Call[Any]:
+    options = {"name": "render", "digest": "", "delay_ms": HOUR, "spacing_ms": 20, "in_order": False} | options
+    call = declined.decline(scene.queue, Claimed(job_id, b"p", token, 0, 0), **options)
+    return claim_time.for_put_off(call, scene.now_ms(), refund=True)
+
+
+def _recall(scene: Scene, job_id: str, **options: Any) -> Call[Any]:
+    scene.run(decline(scene, job_id, **options))
+    return declined.recall(scene.queue, [":render"], 5)
 
 
 def _due(scene: Scene, group: str | None = None) -> str:
@@ -389,6 +401,10 @@ WAITS: dict[str, Verb] = {
     "retry in order again": lambda s: _retry_in_order(s, _awaited(s)),
     "put off": lambda s: jobs.put_off(s.queue, _active_jobs(s)[0], 1, at_ms=5, hours="h"),
     "put off in order": lambda s: jobs.put_off(s.queue, _active_lane_job(s), 1, at_ms=2**50, in_order=True, hours="h"),
+    "decline": lambda s: decline(s, _active_jobs(s)[0]),
+    "decline in order": lambda s: decline(s, _active_lane_job(s), in_order=True),
+    "recall": lambda s: _recall(s, _active_jobs(s)[0]),
+    "recall in order": lambda s: _recall(s, _active_lane_job(s), in_order=True),
     "put off of a cancelled one": lambda s: jobs.put_off(
         s.queue, _cancelled(s, _active_lane_job(s)), 1, at_ms=2**50, in_order=True
     ),

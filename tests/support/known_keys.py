@@ -49,6 +49,7 @@ _OF_QUEUE: list[tuple[str, str, bool]] = [
     ("flow:(held|backup|parents)", "zset", False),
     ("flow:(parts|backup):[0-9a-f]{32}", "hash", False),
     ("copying", "string", False),
+    ("declined(:.+)?", "zset", True),
     ("owed", "list", False),
     ("stream:.+", "stream", False),
     ("(lanes|lanes:jobs|lanes:rules|ring:stale)", "hash", False),
@@ -61,7 +62,7 @@ _OF_QUEUE: list[tuple[str, str, bool]] = [
 
 # Of the deployment: the whole key.
 _OF_DEPLOYMENT: list[tuple[str, str, bool]] = [
-    (r"\{emq\}:version", "string", False),
+    (r"\{emq\}:(version|data_id)", "string", False),
     (r"\{emq\}:queues(:scan)?", "hash", False),
     (r"\{emq\}:node:(\d|[1-9]\d|[1-9]\d\d|10[01]\d|102[0-3])", "string", True),
 ]

@@ -63,12 +63,13 @@ def has(node: Node, queue: str, job_id: str | None) -> bool:
 DO_NOT_WAIT = {
     "waits by a rule of its own": "claim claim_for_batches",
     "a script that waits follows in its queue": "cron_fire cron_fire_many repeat_fire",
-    "the job's lease runs out instead": """delay end_delay extend extend_many low_level_lane_claim mark_lapse_cause
-        memo_check put_off release renew_leases retry suspend""",
+    "the job's lease runs out instead": """decline delay end_delay extend extend_many low_level_lane_claim
+        mark_lapse_cause memo_check put_off release renew_leases retry suspend""",
     "upkeep, which the next primary does again": """check_queues cron_due cron_scan cron_set_aside flow_backup_drop
         flow_backup_take flow_reject flow_withdraw lapsed_requeue_one_lane lapsed_requeue_or_dead
         lapsed_requeue_uncounted node_renew promote queue_index_add queue_index_forget queue_index_scanned
         repeat_advance repeat_due take_wakes trim_dead worker_heartbeat announce_upkeep""",
+    "the job becomes pending when it is due instead": "recall",
     "leaves no data: a flow that it concerns is not accepted": "flow_abandon flow_room",
     "a preview of the result, which the run writes again if it is lost": "output_put",
     "only shown to people": "add_log history_add record_run_info update_progress",

@@ -47,6 +47,7 @@ QUEUE_KEYS = (
     "flow:rejected",
     "flow:parents",
     "owed",
+    "declined",
     "workers",
     "workers:info",
 )

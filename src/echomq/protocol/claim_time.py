@@ -13,7 +13,7 @@ from echomq.protocol.replies import Completion, RetryReply
 
 
 def for_put_off(call: Call[RetryReply | None], claimed_ms: int, *, refund: bool) -> Call[RetryReply | None]:
-    """Add the claim time to a `jobs.put_off` call. With `refund`, the claim is refunded to the rate limit."""
+    """Add the claim time to a `put_off` or `decline` call. With `refund`, the claim is refunded to the rate limit."""
     return replace(call, args=(*call.args, claimed_ms, int(refund)))
 
 

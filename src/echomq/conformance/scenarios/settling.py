@@ -7,11 +7,11 @@ from typing import Any
 from echomq.conformance.errors import ContractBrokenError
 from echomq.conformance.scenario import scenario
 from echomq.conformance.scenario_queue import FAR_MS, ScenarioQueue
-from echomq.protocol import backoff
+from echomq.protocol import backoff, claim_time
 from echomq.protocol.call import Call
 from echomq.protocol.errors import ServerError, StaleTokenError
 from echomq.protocol.replies import Completion, Extension, Idle, RetryReply
-from echomq.protocol.verbs import admin, jobs, workers
+from echomq.protocol.verbs import admin, declined, jobs, workers
 from echomq.protocol.verbs.jobs import complete_and_claim
 
 
@@ -195,3 +195,20 @@ def _release(scene: ScenarioQueue) -> None:
     scene.expect("the wakes", scene.wake_count(), 1)
     scene.expect_refused(jobs.release(scene.queue, job.id, job.token), "EMQSTATE release not active")
     scene.expect("the next token", scene.claim().attempts, 2)
+
+
+@scenario("decline", "A declined job is delayed without a failure, and a recall ends that delay but no other.")
+def _decline(scene: ScenarioQueue) -> None:
+    first, moved = scene.jobs(2)
+    claims = scene.run(jobs.claim_many(scene.queue, 2))
+    for job in claims.jobs:
+        call = declined.decline(scene.queue, job, name="new", digest="", delay_ms=FAR_MS, spacing_ms=0, in_order=False)
+        scene.run(claim_time.for_put_off(call, claims.now_ms, refund=True))
+    scene.expect_state(first, "scheduled", "schedule")
+    scene.expect("its failures", scene.field(first, "failures"), None)
+    scene.run(jobs.reschedule(scene.queue, moved, delay_ms=2 * FAR_MS))
+    lists = scene.run(declined.lists(scene.queue))
+    scene.expect("the listed jobs", scene.zset(scene.key("declined::new")).keys(), {first, moved})
+    scene.expect("the entries that a recall takes", scene.run(declined.recall(scene.queue, lists, 9)), 2)
+    scene.expect_state(first, "pending", "pending")
+    scene.expect_state(moved, "scheduled", "schedule")

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 from echomq.protocol.call import Arg, Call, Reply
 from echomq.protocol.errors import InvalidInputError
-from echomq.protocol.keys import keys
+from echomq.protocol.keys import DATA_ID, keys
 from echomq.protocol.limits import MAX_NAME, within
 from echomq.protocol.long_calls import fitted
 from echomq.protocol.replies import as_bytes, as_flag, as_int, as_list, as_pairs, as_text, as_texts, text_of
@@ -132,3 +133,13 @@ def limit_checks(queue: str) -> list[Call[bool]]:
         Call("has ceiling", (k.meta,), ("concurrency",), as_flag, command="HEXISTS", subject=queue),
         Call("has rate", (k.meta,), ("max",), as_flag, command="HEXISTS", subject=queue),
     ]
+
+
+def data_id() -> Call[str]:
+    """Return a random id that lasts as long as the server's data, and create it if there is none."""
+    new_id = secrets.token_hex(8)
+
+    def decode(reply: Reply) -> str:
+        return new_id if reply is None else text_of(reply)
+
+    return Call("data id", (DATA_ID,), (new_id, "NX", "GET"), decode, command="SET")

@@ -6,23 +6,10 @@
 -- ARGV[7] -> optional: the job's claim time   ARGV[8] -> optional: 1 to refund the rate limit for an unstarted job
 -- returns as delay.lua
 -- @include parse_due
--- @include delay_job
--- @include refund_rate
-local id, token = ARGV[1], ARGV[2]
+-- @include put_off_job
 local due, refused = parse_due('delay', ARGV[3], ARGV[4])
 if not due then return refused end
-local group = best_effort('HGET', KEYS[1], 'group')
-if ARGV[5] == '1' and group then
-  -- Included inside this block so that only jobs in ordered lanes pay the cost of defining these functions.
-  -- @include keep_place
-  check_rule_types()
-  local reply, _, opened = hand_back('delay', id, token, 'pending')
-  if reply then return reply end
-  wake_freed(1, keep_place(id, group, due, '', opened, ARGV[7]))
-else
-  local reply = delay_job(id, token, due)
-  if reply then return reply end
-end
-if ARGV[6] ~= '' then redis.call('HSET', KEYS[1], 'hours', token .. ' ' .. ARGV[6]) end
-if ARGV[8] == '1' then refund_unstarted(id, ARGV[7], group) end
+local reply = put_off_job(ARGV[1], ARGV[2], due, ARGV[5] == '1', ARGV[7], ARGV[8] == '1')
+if reply then return reply end
+if ARGV[6] ~= '' then redis.call('HSET', KEYS[1], 'hours', ARGV[2] .. ' ' .. ARGV[6]) end
 return 1

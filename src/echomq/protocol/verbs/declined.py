@@ -1,0 +1,94 @@
+"""Calls for jobs that a worker declines because it cannot run them, as during a deploy (protocol §5).
+
+A declined job is delayed, and added to a list. A worker that can run the list's jobs recalls them when it has a slot.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final, Literal, TypeAlias
+
+from msgspec.structs import replace
+
+from echomq.protocol.call import Call, Reply
+from echomq.protocol.keys import keys
+from echomq.protocol.replies import Claimed, RetryReply, as_int, as_list, as_texts, text_of
+from echomq.protocol.scripts import script
+from echomq.protocol.verbs import jobs
+
+NOTICE_MS: Final = 250
+"""The least time between two notices of the same list, as in `decline.lua`."""
+
+Lack: TypeAlias = Literal["name", "process", "signature"]
+"""What a worker lacks to run a job: its name, a job process that has loaded, or a signature or codec that fits."""
+
+_NOTICE: Final = b"declined "
+_DECLINE: Final = script("decline")
+_RECALL: Final = script("recall")
+_FIND_CAPABLE_WORKER: Final = script("find_capable_worker")
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerSearch:
+    """The result of a search for another worker that can run a job."""
+
+    is_found: bool
+    recalls: bool = False
+    """Whether that worker recalls declined jobs, which workers before 0.6 do not."""
+    live_workers: int = 0
+
+
+def decline(
+    queue: str, job: Claimed, *, name: str, digest: str, delay_ms: int, spacing_ms: int, in_order: bool
+) -> Call[RetryReply | None]:
+    """Delay an active job, and list it for other workers. Complete the call with `claim_time.for_put_off`."""
+    call = jobs.put_off(queue, job.id, job.attempts, delay_ms=delay_ms)
+    args = (job.id, job.attempts, delay_ms, int(in_order), name, digest, spacing_ms)
+    return replace(call, verb="decline", script=_DECLINE, args=args)
+
+
+def recall(queue: str, list_names: Iterable[str], count: int) -> Call[int]:
+    """Make the first `count` jobs of these lists pending. A result below `count` means that the lists are empty."""
+    return Call("recall", (keys(queue).schedule,), (count, *list_names), as_int, _RECALL, subject=queue)
+
+
+def lists(queue: str) -> Call[tuple[str, ...]]:
+    """Return the names of the queue's lists of declined jobs."""
+    return Call("declined lists", (keys(queue).declined,), (0, -1), as_texts, command="ZRANGE", subject=queue)
+
+
+def list_in(message: bytes) -> str | None:
+    """Return the name of the list that a message on the channel `cancels` announces, if it is such a notice."""
+    return text_of(message.removeprefix(_NOTICE)) if message.startswith(_NOTICE) else None
+
+
+def parse_list_name(list_name: str) -> tuple[str, list[str]]:
+    """Return the name of a list's jobs, and the digests of the workers that know the name but have declined them."""
+    digests, _, name = list_name.partition(":")
+    return name, digests.split(",")
+
+
+def find_capable_worker(
+    queue: str, name: str, *, worker: str, digest: str, lacks: Lack, live_ms: int
+) -> Call[WorkerSearch]:
+    """Look for a worker other than `worker` that can run the job `name`, and sent a heartbeat within `live_ms`."""
+
+    def decode(reply: Reply) -> WorkerSearch:
+        is_found, recalls, live_workers = map(as_int, as_list(reply))
+        return WorkerSearch(bool(is_found), bool(recalls), live_workers)
+
+    args = (worker, digest, json.dumps(name), lacks, live_ms)
+    return Call("find worker", (keys(queue).workers,), args, decode, _FIND_CAPABLE_WORKER, subject=queue)
+
+
+def last_runnable(queue: str, job_id: str) -> Call[int]:
+    """Return the token of the job's last claim that loaded its memo, or left it to a capable worker; or 0."""
+
+    def decode(reply: Reply) -> int:
+        memo, declined = (text_of(field or b"").split(" ") for field in as_list(reply))
+        return max((int(token) for token in (memo[0], *declined[2:3]) if token.isdecimal()), default=0)
+
+    row = keys(queue).job(job_id)
+    return Call("last runnable", (row,), ("memo", "declined"), decode, command="HMGET", subject=job_id)
