@@ -102,6 +102,17 @@ class OutsideHours(Later):
 
 
 @dataclass(frozen=True, slots=True)
+class Declined(Later):
+    """This worker cannot run the job `name`. A worker that can may end its delay early (protocol §5)."""
+
+    name: str = ""
+    digest: str = ""
+    """The worker's digest of its signatures and codecs, if no worker with that digest can run the job."""
+    spacing_ms: int = 0
+    """If another live worker can run the job, how much each job that already waits for it adds to the delay."""
+
+
+@dataclass(frozen=True, slots=True)
 class Bury(Outcome):
     """The job can never succeed: it becomes a dead job with this error, even if it has attempts left.
 
@@ -119,7 +130,7 @@ class Bury(Outcome):
 
 @dataclass(frozen=True, slots=True)
 class Mismatched(Bury):
-    """A job process has found that the job's arguments don't fit its function.
+    """A job process has found that the job's name, codec or arguments don't fit its code.
 
     The worker may then postpone the job instead of letting it die, in case a worker with other code can run it.
     """

@@ -12,6 +12,7 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from echomq.app.errors import EnvelopeError, ResultError
+from echomq.app.execution.declining import Refusal, outcome_of
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.placeholders import read_children, with_blanks, with_results
@@ -21,7 +22,7 @@ from echomq.protocol.errors import WireError
 from echomq.protocol.replies import Claimed
 from echomq.runtime.active_jobs import set_started
 from echomq.runtime.cancellation import current
-from echomq.runtime.outcomes import Bury, Later, Mismatched, Outcome
+from echomq.runtime.outcomes import Bury, Later, Outcome
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -33,14 +34,25 @@ CallArguments: TypeAlias = tuple[tuple[object, ...], dict[str, object]]
 class ChildResults:
     """Replaces the placeholders in a flow job's arguments, such as `results()`, with its children's results."""
 
-    __slots__ = ("_arguments_json", "_claimed", "_envelope", "_job", "_queue")
+    __slots__ = ("_arguments_json", "_claimed", "_decline", "_envelope", "_job", "_queue")
 
-    def __init__(self, queue: str, claimed: Claimed, job: JobFunction[..., Any], envelope: Envelope) -> None:
-        """Raise `EnvelopeError` if the arguments can't fit the job's function, whatever the children returned."""
+    def __init__(
+        self,
+        queue: str,
+        claimed: Claimed,
+        job: JobFunction[..., Any],
+        envelope: Envelope,
+        decline: Callable[..., Refusal],
+    ) -> None:
+        """Raise `EnvelopeError` if the arguments can't fit the job's function, whatever the children returned.
+
+        `decline` is `StartRules.decline`, for a job to which the children's results don't fit.
+        """
         job.arguments.bind_received(*with_blanks(envelope))
         self._queue = queue
         self._claimed = claimed
         self._job = job
+        self._decline = decline
         self._envelope = envelope
         self._arguments_json = b""
 
@@ -49,7 +61,7 @@ class ChildResults:
         try:
             call = await self._job.mq.arun(self._arguments())
         except (EnvelopeError, ResultError, WireError) as error:
-            return self._outcome(error)
+            return await outcome_of(self._refusal(error))
         return await run(*call)
 
     def run_in_thread(self, run: Callable[..., object]) -> object:
@@ -57,7 +69,7 @@ class ChildResults:
         try:
             call = self._job.mq.run(self._arguments())
         except (EnvelopeError, ResultError, WireError) as error:
-            return self._outcome(error)
+            return self._refusal(error)
         return run(*call)
 
     def as_read(self) -> tuple[list[Any], dict[str, Any]]:
@@ -75,7 +87,7 @@ class ChildResults:
             self._arguments_json = msgspec.json.encode(arguments)
         return self._job.arguments.decode_arguments(*arguments, self._envelope.unset)
 
-    def _outcome(self, error: Exception) -> Outcome:
+    def _refusal(self, error: Exception) -> Refusal:
         set_started(current.get(None), has_started=False)  # the job's thread has started, but not its function
         if isinstance(error, WireError):
             log.warning(
@@ -86,4 +98,7 @@ class ChildResults:
                 error,
             )
             return Later(_RETRY_MS, yield_time=True)
-        return Mismatched(str(error)) if isinstance(error, MismatchError) else Bury(str(error))
+        if isinstance(error, MismatchError):
+            # A result of the wrong type is usually a bug, so the job doesn't wait for a worker that has yet to start.
+            return self._decline(self._queue, self._claimed, self._job.name, str(error), may_wait=False)
+        return Bury(str(error))

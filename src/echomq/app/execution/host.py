@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 
 from echomq.app.client.server_clock import QueueClock, host_clock
 from echomq.app.execution.batches import Batches
+from echomq.app.execution.declining import Declining
 from echomq.app.execution.lapsed_jobs import Isolation
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.side_threads import SideThreads
-from echomq.app.execution.unknown_jobs import UnknownJobs
 from echomq.app.jobs.middleware import Layer
 from echomq.app.processes.process_pool import ProcessPool
 
@@ -45,7 +45,8 @@ class Host:
     """The pool of job processes. If None, every job runs in this process."""
 
     # Settings that decide whether a claimed job may start
-    unknown_jobs: UnknownJobs
+    declining: Declining | None = None
+    """Leaves the jobs that the host cannot run to other workers. If None, they are dead at once."""
     set_aside: Container[str] = ()
     """In a drain, the names of the jobs that belong to another app of the test."""
     isolation: Isolation | None = None

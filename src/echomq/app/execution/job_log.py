@@ -35,7 +35,7 @@ from echomq.protocol.replies import Claimed, RetryReply
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer.settlement import BatchReporter
 from echomq.runtime.error_text import one_line
-from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Outcome, OutsideHours, Released, Retry, Waiting
+from echomq.runtime.outcomes import Bury, Declined, Done, Lapsed, Later, Outcome, OutsideHours, Released, Retry, Waiting
 
 log: Final = logging.getLogger("echomq.worker.jobs")
 
@@ -220,7 +220,7 @@ def end_of(active: ActiveJob, verdict: object) -> End | None:
             return End.WAITS
         case OutsideHours():
             return End.PUT_OFF
-        case Later():
+        case Later() if not isinstance(outcome, Declined):  # declined jobs have their own log lines, which are limited
             return End.SNOOZED
         case Released():
             return End.RELEASED

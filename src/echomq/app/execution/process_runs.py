@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import logging
-
 from echomq.app.execution import timeouts
 from echomq.app.execution.batch_halving import Answers, Member, may_start
 from echomq.app.execution.batches import Batches
+from echomq.app.execution.declining import outcome_of
 from echomq.app.execution.job_run import Run
 from echomq.app.execution.lapsed_jobs import ALONE_FROM, check_before_process
 from echomq.app.execution.lifespan import needs_of
-from echomq.app.execution.start_rules import Refusal, StartRules
+from echomq.app.execution.start_rules import StartRules
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.retry_snooze_discard import Snooze
 from echomq.app.processes.process_handle import Outcomes
@@ -48,18 +47,17 @@ class ProcessRuns:
             return run.timed_out(context, "its process was killed")
         except JobProcessUnavailableError as error:
             self.started -= 1
-            refusal = self._rules.postpone(run.queue, run.claimed, str(error), name=run.job.name, level=logging.ERROR)
-            return await _outcome_of(refusal)
+            return await outcome_of(self._rules.decline(run.queue, run.claimed, run.job.name, str(error)))
         if isinstance(outcome, Mismatched):
             self.started -= 1
             set_started(token, has_started=False)
-            outcome = await _outcome_of(self._rules.postpone(run.queue, run.claimed, outcome.error))
+            outcome = await outcome_of(self._rules.decline(run.queue, run.claimed, run.job.name, outcome.error))
         return run.ended(outcome)
 
     async def _run_singly(self, run: Run, token: CancelToken | None, context: JobContext) -> Outcome:
         async def check() -> Outcome | None:
             if refusal := self._rules.check_time(run, token) or self._rules.check_lane(run, token):
-                return await _outcome_of(refusal)
+                return await outcome_of(refusal)
             refusal = await check_before_process(run.job, run.queue, token)
             set_started(token, has_started=refusal is None)
             return refusal
@@ -125,7 +123,3 @@ class ProcessRuns:
         except (JobProcessDiedError, JobProcessUnavailableError) as error:
             return error
         return ended.each if isinstance(ended, Outcomes) else [ended] * len(members)
-
-
-async def _outcome_of(refusal: Refusal) -> Outcome:
-    return refusal if isinstance(refusal, Outcome) else await refusal

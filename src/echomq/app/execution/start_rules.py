@@ -6,14 +6,13 @@ only another worker may have. It also may not start if another job on this worke
 
 from __future__ import annotations
 
-import logging
 import shlex
-from collections.abc import Awaitable
 from time import monotonic
-from typing import Final, TypeAlias
+from typing import Final
 
 from echomq.app.app import App
 from echomq.app.did_you_mean import nearest
+from echomq.app.execution.declining import Refusal
 from echomq.app.execution.host import Host
 from echomq.app.execution.job_log import LogEntry
 from echomq.app.execution.job_run import Run
@@ -22,24 +21,17 @@ from echomq.app.payload.encoding import Envelope
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import cut
 from echomq.identity.times import utc_text
-from echomq.protocol.errors import WireError
 from echomq.protocol.replies import Claimed
-from echomq.protocol.verbs import memo
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken
 from echomq.runtime.consumer.lane_order import is_ordered
 from echomq.runtime.consumer.stale_claims import not_begun
-from echomq.runtime.outcomes import RELEASED, Bury, Later, Outcome, OutsideHours
+from echomq.runtime.outcomes import RELEASED, Bury, Later, Mismatched, Outcome, OutsideHours
 from echomq.scheduling.hours_opening import opening_ms
 from echomq.scheduling.hours_text import hours_words
 
-log: Final = logging.getLogger("echomq.worker")
-
 SET_ASIDE: Final = Later(86_400_000)
 """The outcome for a job that belongs to another app in the same test. The job is made due again when the drain ends."""
-
-Refusal: TypeAlias = Outcome | Awaitable[Outcome]
-"""The outcome of a job that does not start, or an awaitable for the outcome if the server must be queried first."""
 
 
 class StartRules:
@@ -99,7 +91,7 @@ class StartRules:
         try:
             opens_ms = opening_ms(hours, now_ms)
         except InvalidInputError as error:
-            return self.postpone(run.queue, run.claimed, f"this worker cannot read its hours: {error}")
+            return self.decline(run.queue, run.claimed, run.job.name, f"this worker cannot read its hours: {error}")
         if opens_ms == now_ms:
             return None
         return OutsideHours(opens_ms - now_ms, hours=cut(hours_words(hours)), at_ms=opens_ms - ahead_ms)
@@ -116,29 +108,10 @@ class StartRules:
         if envelope.slot_ms is not None:
             command = f"echomq schedules {shlex.quote(queue)}"
             why += f"; a schedule creates it: `{command}` names it, and `{command} NAME --remove` ends it"
-        return self.postpone(queue, claimed, why)
+        return self.decline(queue, claimed, envelope.job, why)
 
-    def postpone(
-        self, queue: str, claimed: Claimed, why: str, *, name: str = "", level: int = logging.WARNING
-    ) -> Refusal:
-        """Postpone a job so that another worker can run it, or mark it dead if it has waited too long.
-
-        `name` and `level` are used only for logging.
-        """
-        unknown_jobs = self._host.unknown_jobs
-
-        def decide(last_run: int) -> Outcome:
-            if (wait_ms := unknown_jobs.wait_ms(claimed.id, claimed.attempts, last_run)) is None:
-                return Bury(why)
-            message = "%s: %s; again in %d ms, and dead in %g s unless a worker has run it by then"
-            log.log(level, message, f"{claimed.id} {name}".rstrip(), why, wait_ms, unknown_jobs.left_s(claimed.id))
-            return Later(wait_ms, yield_time=True)
-
-        async def ask_and_decide() -> Outcome:
-            """Before giving up on the job, ask the server whether another worker has resumed it in the meantime."""
-            try:
-                return decide(await self._mq.arun(memo.last_run(queue, claimed.id)))
-            except WireError:
-                return decide(claimed.attempts)  # if in doubt, keep the job
-
-        return ask_and_decide() if unknown_jobs.is_over(claimed.id, claimed.attempts) else decide(0)
+    def decline(self, queue: str, claimed: Claimed, name: str, why: str, *, may_wait: bool = True) -> Refusal:
+        """Refuse a job that this host cannot run, but that another worker may. See `Declining.decline`."""
+        if self._host.declining is None:
+            return Mismatched(why) if self._host.is_job_process else Bury(why)
+        return self._host.declining.decline(queue, claimed, name, why, may_wait=may_wait)

@@ -1,6 +1,6 @@
-"""Decides how long to keep postponing a job that this worker does not know.
+"""Decides how long to keep postponing a job that no live worker can run.
 
-During a rolling deploy, another worker may know the job.
+During a deploy, a worker that knows the job may be about to start. `declining.py` applies these limits.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ class UnknownJobs:
 
     def is_over(self, job_id: str, attempts: int) -> bool:
         """Whether the job has been postponed for too long, assuming that no other worker has run it in the meantime."""
-        return self.seconds > 0 and (self._left_ms(job_id) <= 0 or attempts >= _MAX_ATTEMPTS)
+        return self._left_ms(job_id) <= 0 or attempts >= _MAX_ATTEMPTS
 
     def wait_ms(self, job_id: str, attempts: int, last_run: int = 0) -> int | None:
         """Return how long to postpone the job, or None if it has waited long enough.
 
         A job that resumes may live for months, so the limits on time and claims restart after each run. `last_run` is
-        the token of the job's last run.
+        the token of the job's last run, or of the last claim at which a live worker could have run it.
         """
         if job_id in self._seen and last_run > self._seen[job_id][2]:
             del self._seen[job_id]
@@ -54,6 +54,10 @@ class UnknownJobs:
         if len(self._seen) > _MAX_REMEMBERED:
             self._seen.popitem(last=False)
         return max(1, min(delay_ms(_BACKOFF, times + 1), left_ms))
+
+    def forget(self, job_id: str) -> None:
+        """Restart a job's time limit and backoff."""
+        self._seen.pop(job_id, None)
 
     def left_s(self, job_id: str) -> float:
         """Return the seconds until the job is given up, rounded to a tenth."""

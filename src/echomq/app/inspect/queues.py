@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from echomq.app.inspect.health import QueueProblem, problems
-from echomq.app.inspect.overview import MANY_LANES, QueueOverview, job_name, overview
+from echomq.app.inspect.overview import MANY_LANES, HoldReason, QueueOverview, job_name, overview
 from echomq.app.inspect.server_memory import is_full, on_full_servers
 from echomq.app.inspect.why import load_problem, unknown_names, why_queue
 from echomq.app.inspect.workers import WorkerInfo, workers_of
@@ -19,6 +19,7 @@ from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
 from echomq.protocol.keys import keys
 from echomq.protocol.views import job_view, job_walk, queue_view
+from echomq.protocol.views.job_view import JobView
 
 _SAMPLE: Final = 250
 """How many lanes to sample per `HoldReason` when estimating the jobs in a queue with very many lanes.
@@ -170,15 +171,17 @@ def explained(summary: QueueOverview) -> Plan[QueueInfo]:
     """Build a `QueueInfo` from an overview, adding why the queue's jobs are waiting."""
     seen, limits = summary.seen, summary.seen.settings
     workers: list[WorkerInfo] = []
-    names: list[str | None] = []
+    next_jobs: list[JobView] = []
     if seen.workers_alive and (summary.pending or seen.scheduled):
         workers = yield from workers_of(summary.queue, seen.now_ms)
-    if any(worker.jobs is not None for worker in workers):
+    if workers:
         for place in ("pending", "scheduled"):
             batch = yield from job_walk.read(summary.queue, place, count=_NEXT_JOBS)
-            names += [job_name(job) for _, job in batch.jobs]
-        if heads := [lanes.oldest for lanes in summary.in_lanes if lanes.oldest and not lanes.why]:
-            names += map(job_name, (yield job_view.jobs(summary.queue, heads)))
+            next_jobs += [job for _, job in batch.jobs]
+        backlogs = (lanes for lanes in summary.in_lanes if lanes.why in (None, HoldReason.LANE_ORDER))
+        if heads := [lanes.oldest for lanes in backlogs if lanes.oldest]:
+            next_jobs += yield job_view.jobs(summary.queue, heads)
+    names = [job_name(job) for job in next_jobs]
     return QueueInfo(
         name=summary.queue,
         pending=summary.pending,
@@ -210,7 +213,7 @@ def explained(summary: QueueOverview) -> Plan[QueueInfo]:
         awaiting_children=seen.awaiting_children,
         completed_kept=seen.completed_kept,
         keep_completed=limits.keep_completed,
-        why=why_queue(summary, names, workers),
+        why=why_queue(summary, next_jobs, workers),
         problems=problems(
             summary, unknown_names=bool(unknown_names(names, workers)), not_loaded=bool(load_problem(names, workers))
         ),

@@ -48,7 +48,7 @@ def why_job(
         return None
     elif first := _own_reason(job, seen):
         reasons.append(first)
-    reasons += _lasting_reasons(seen, [job_name(job)], workers)
+    reasons += _lasting_reasons(seen, [job], workers)
     outlasts = lane is not None and (lane.paused or lane.waits_for == job.id or (lane.opens_ms or 0) > (job.at_ms or 0))
     if lane is not None and (outlasts or not ahead) and (held := why_lane(lane, job.id)):
         reasons.append(held)
@@ -96,12 +96,12 @@ def why_lane(lane: LaneView, job_id: str | None = None) -> str | None:
     return f"lane {name} is paused" if why else None
 
 
-def why_queue(overview: QueueOverview, names: Sequence[str | None], workers: Sequence[WorkerInfo]) -> str | None:
-    """Return why a queue's jobs are waiting or could not start, or None. `names` are the names of its next jobs."""
+def why_queue(overview: QueueOverview, next_jobs: Sequence[JobView], workers: Sequence[WorkerInfo]) -> str | None:
+    """Return why a queue's jobs are waiting or could not start, or None."""
     seen = overview.seen
     if not (overview.pending or overview.waits or seen.scheduled or seen.paused or seen.workers_stuck):
         return SERVER_FULL if overview.server_full else None
-    reasons = list(_lasting_reasons(seen, names, workers))
+    reasons = list(_lasting_reasons(seen, next_jobs, workers))
     if overview.lapsed_ms:
         reasons.append("a worker has stopped renewing its leases")
     if overview.pending:
@@ -168,7 +168,7 @@ def _held_lanes(hold: Backlog) -> str:
     return f"{hold.lanes:,} lanes {plural} ({listed}{', ...' if hold.lanes > len(names) else ''})"
 
 
-def _lasting_reasons(seen: QueueView, names: Sequence[str | None], workers: Sequence[WorkerInfo]) -> Iterator[str]:
+def _lasting_reasons(seen: QueueView, jobs: Sequence[JobView], workers: Sequence[WorkerInfo]) -> Iterator[str]:
     """Yield the reasons for waiting that persist until an operator acts."""
     if seen.paused:
         yield "the queue is paused"
@@ -176,10 +176,14 @@ def _lasting_reasons(seen: QueueView, names: Sequence[str | None], workers: Sequ
         yield "no worker is alive"
     if seen.workers_stuck:
         yield WORKERS_STUCK
+    names = [job_name(job) for job in jobs]
     for name in unknown_names(names, workers):
         yield f"no worker knows the name {name:.200}"
     if problem := load_problem(names, workers):
         yield problem
+    for declined in dict.fromkeys(name for name, job in zip(names, jobs, strict=True) if name and job.is_declined):
+        if seen.workers_alive and not unknown_names([declined], workers) and not load_problem([declined], workers):
+            yield f"a worker that cannot run {declined:.200} has left it to other workers"
 
 
 def _limit_reasons(seen: QueueView) -> Iterator[str]:

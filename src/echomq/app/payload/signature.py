@@ -65,9 +65,10 @@ class UnresolvedError(JobDefinitionError):
 class Parameter:
     """Converts JSON values to one parameter's annotated type."""
 
-    __slots__ = ("adapted", "convert", "exact", "loose", "parse")
+    __slots__ = ("adapted", "annotation", "convert", "exact", "loose", "parse")
 
     def __init__(self, annotation: Any) -> None:
+        self.annotation = annotation
         self.exact: Any = next((kind for kind in _EXACT if kind is annotation), None)
         self.loose = annotation is _EMPTY or leaves_type_open(annotation)
         self.convert: Callable[[object], object] | None = None
@@ -159,6 +160,11 @@ class Arguments:
         """The positional argument types, if none of them needs converting."""
         if self._required <= len(self._positional) and all(converter.exact for _, converter in self._positional):
             self.exact = tuple(converter.exact for _, converter in self._positional)
+
+    def declared(self) -> list[tuple[inspect.Parameter, Any]]:
+        """Return each parameter that senders pass, with its resolved annotation."""
+        parameters = self._signature.parameters
+        return [(parameter, self._parameters[name].annotation) for name, parameter in parameters.items()]
 
     def encode_arguments(self, args: tuple[object, ...], kwargs: dict[str, object]) -> None:
         """Validate a call before it is sent. Raises `TypeError` or `SerializationError`."""

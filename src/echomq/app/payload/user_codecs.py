@@ -46,6 +46,7 @@ class Codecs:
             if name in self._codecs:
                 raise InvalidInputError(f"two codecs are named {name!r}: a payload says by the name which one it needs")
             self._codecs[name] = codec
+        self.names = tuple(self._codecs)
         self.first: Codec | None = next(iter(self._codecs.values()), None)
 
     def get(self, name: str) -> Codec | None:

@@ -24,7 +24,6 @@ from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.host import Host
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.side_threads import ExecutorThreads
-from echomq.app.execution.unknown_jobs import UnknownJobs
 from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo, StepInfo, with_arguments, with_result
 from echomq.app.jobs.job_context import JobContext
@@ -159,7 +158,6 @@ class Eager(Trial):
             layers=(Layer(error=self._record_error),),
             has_server=False,
             side_threads=ExecutorThreads(),
-            unknown_jobs=UnknownJobs(0),
         )
         self._dispatcher = Dispatcher(mq, self._host)
         self._jobs: dict[str, EagerJob] = {}

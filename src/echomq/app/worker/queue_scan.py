@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from typing import Final
 
+from echomq.app.worker.missing_data import DataWatch
 from echomq.identity.errors import EchoMQError
 from echomq.protocol import queue_index
 from echomq.runtime.connection_factory import ConnectionFactory
@@ -19,9 +20,9 @@ INTERVAL_MS = 10_000
 
 
 @asynccontextmanager
-async def scanning_for_queues(factory: ConnectionFactory) -> AsyncGenerator[None, None]:
-    """Keep the scan going in the background."""
-    task = asyncio.ensure_future(_keep_scanning(factory))
+async def scanning_for_queues(factory: ConnectionFactory, data_watch: DataWatch) -> AsyncGenerator[None, None]:
+    """Keep the scan going in the background, and check before each step that the server still has its data."""
+    task = asyncio.ensure_future(_keep_scanning(factory, data_watch))
     try:
         yield
     finally:
@@ -29,12 +30,13 @@ async def scanning_for_queues(factory: ConnectionFactory) -> AsyncGenerator[None
         await asyncio.wait([task], timeout=0.5)
 
 
-async def _keep_scanning(factory: ConnectionFactory) -> None:
+async def _keep_scanning(factory: ConnectionFactory, data_watch: DataWatch) -> None:
     while True:
         await asyncio.sleep(INTERVAL_MS / 1_000)  # don't scan at startup, or right after a failure
         try:
             async with await factory.aconnect("queue-scan") as conn:
                 while True:
+                    await data_watch.check(conn)
                     await conn.run(queue_index.scan_if_due(INTERVAL_MS))
                     await asyncio.sleep(INTERVAL_MS / 1_000)  # until the next scan is due
         except EchoMQError as error:

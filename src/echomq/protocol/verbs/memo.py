@@ -133,16 +133,6 @@ def get(queue: str, job_id: str, entry: str) -> Call[bytes | None]:
     return Call("memo get", (row,), (FIELD_PREFIX + entry,), decode, command="HGET", subject=job_id)
 
 
-def last_run(queue: str, job_id: str) -> Call[int]:
-    """Return the token of the last run that loaded the job's memo, or 0."""
-
-    def decode(reply: Reply) -> int:
-        token = b"" if reply is None else as_bytes(reply).partition(b" ")[0]
-        return int(token) if token.isdigit() else 0
-
-    return Call("memo run", (keys(queue).job(check_job(job_id)),), ("memo",), decode, command="HGET", subject=job_id)
-
-
 def suspend(
     queue: str, job_id: str, token: int, entry: str, *, at_ms: int | None = None, delay_ms: int | None = None
 ) -> Call[RetryReply | None]:

@@ -85,6 +85,8 @@ class JobView(Record, frozen=True):
     """The allowed hours that the job is waiting for, as readable text."""
     slot_ms: int | None = None
     """The job's scheduled time, if a schedule created it."""
+    is_declined: bool = False
+    """Whether the job is delayed because the last worker that claimed it could not run it."""
 
     @property
     def due_ms(self) -> int | None:
@@ -179,6 +181,7 @@ def from_row(
         result_bytes=(number(field(b"result_bytes")) or 0) if completed else 0,
         waits=text_or_none(field(b"waits")) if is_ahead and not is_closed and state is State.SCHEDULED else None,
         hours=hours if is_closed else None,
+        is_declined=is_ahead and field(b"declined", b"").startswith(b"%d " % attempts),
         slot_ms=int(slot[1]) if slot else None,
         options=options,
         attempt=failures + 1

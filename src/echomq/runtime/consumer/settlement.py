@@ -18,7 +18,7 @@ from echomq.protocol.errors import FINAL, Refusal, ServerError, StaleTokenError,
 from echomq.protocol.fast_values import Record
 from echomq.protocol.replies import Claimed, Completion, RetryReply
 from echomq.protocol.validation import MAX_SPAN_MS, check_job, integer, payload_of
-from echomq.protocol.verbs import admin, jobs, lapses, memo
+from echomq.protocol.verbs import admin, declined, jobs, lapses, memo
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer.lane_order import is_ordered
 from echomq.runtime.consumer.recording import Recording
@@ -29,6 +29,7 @@ from echomq.runtime.maintenance.parent_deaths import ParentDeaths, read_fields
 from echomq.runtime.outcomes import (
     RELEASED,
     Bury,
+    Declined,
     Done,
     Forwarded,
     Lapsed,
@@ -330,6 +331,10 @@ class Settler:
                 return memo.suspend(*held, entry, at_ms=at_ms, delay_ms=delay if at_ms is None else None)
             case OutsideHours(hours=hours, at_ms=at_ms):
                 put_off = jobs.put_off(*held, at_ms=at_ms, in_order=in_order, hours=hours)
+            case Declined(delay, _, name, digest, spacing_ms):
+                put_off = declined.decline(
+                    self._queue, job, name=name, digest=digest, delay_ms=delay, spacing_ms=spacing_ms, in_order=in_order
+                )
             case Later(delay) if in_order or refund:
                 put_off = jobs.put_off(*held, delay_ms=delay, in_order=in_order)
             case _:

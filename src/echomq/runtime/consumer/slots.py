@@ -54,6 +54,8 @@ class Slots:
         """Whether the last claim got all the jobs that it requested, or a wake has arrived since."""
         self._is_suspended = False
         self.is_silent = False
+        self.is_pausing = False
+        """Whether the consumer claims nothing for a moment: see `DeclinePause`."""
 
     @property
     def used(self) -> int:
@@ -72,7 +74,7 @@ class Slots:
     @property
     def wants(self) -> bool:
         """Whether the consumer would take a slot if the shared limit allowed it."""
-        has_jobs = self.may_find_jobs or len(self.unstarted) > self._reserved
+        has_jobs = (self.may_find_jobs and not self.is_pausing) or len(self.unstarted) > self._reserved
         return has_jobs and not self._is_suspended and not self.is_silent and self.used < self.concurrency
 
     @property
@@ -92,7 +94,7 @@ class Slots:
 
     def claimable(self) -> int:
         """Return how many jobs the next claim may ask for."""
-        return 0 if self.is_silent else self.free() + self.allowance - self.ahead
+        return 0 if self.is_silent or self.is_pausing else self.free() + self.allowance - self.ahead
 
     def share_ahead(self) -> float:
         """Return this queue's share of the jobs that the worker may claim ahead, as a fraction.

@@ -9,13 +9,14 @@ import secrets
 import socket
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, cast
 
 from echomq.identity.minter import wall_clock_ms
 from echomq.identity.version import __version__
 from echomq.protocol.call import Call
 from echomq.protocol.keys import check_queue
 from echomq.protocol.verbs import workers
+from echomq.protocol.verbs.declined import Lack
 from echomq.protocol.verbs.jobs import LEASE_MS
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.maintenance.older_workers import OlderWorkers
@@ -67,6 +68,14 @@ class DeclaringWorker(WorkerIdentity):
     versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict[str, Mapping[str, str]], compare=False)
     load_report: Callable[[], Mapping[str, object]] = field(default=dict[str, object], compare=False)
     """Returns extra heartbeat fields while the worker's job processes have not loaded."""
+    signatures: str = ""
+    """A digest of the signatures of the worker's jobs and the names of its codecs."""
+
+    def lack_for(self, name: str) -> Lack | None:
+        """Return what the worker lacks to run jobs with this name, or None if it lists the name as runnable."""
+        if name not in (self.jobs or ()):
+            return "name"
+        return "process" if name in cast("Collection[str]", self.load_report().get("cannot_run", ())) else None
 
 
 def identity(
@@ -155,8 +164,10 @@ class Heartbeat:
         if who.jobs is not None and len(who.jobs) * len(who.queues) <= _MAX_NAMES:
             info["jobs"] = sorted(who.jobs)
         info["schedules"] = (who.schedules or {}).get(self._queue, {})
-        if isinstance(who, DeclaringWorker) and self._queue in who.versions:
-            info["schedule_versions"] = who.versions[self._queue]
+        if isinstance(who, DeclaringWorker):
+            info["signatures"] = who.signatures
+            if self._queue in who.versions:
+                info["schedule_versions"] = who.versions[self._queue]
         return workers.beat(self._queue, who.name, json.dumps(info))
 
     async def send(self, conn: AsyncConnector) -> None:

@@ -105,3 +105,18 @@ def stream(world):
     items = world.retry(listen)
     result = world.without_faults(lambda _: job.get(0))
     world.check(items == result == ["2.0", "2.1", "2.2"], f"the listener got {items}, and the result is {result!r}")
+
+
+@variants(new_job_beside_old_worker={}, new_ordered_job_beside_old_worker={"lane": "l", "lane_ordered": True})
+def new_job_is_left_to_the_new_worker(world, options):
+    world.start_workers(1)
+    world.new_release()
+
+    @world.job(max_attempts=1, **options)
+    async def render(tag: str) -> None:
+        await asyncio.sleep(0.5)
+        world.record(tag)
+
+    world.start_workers(1, concurrency=1)
+    world.without_faults(lambda app: app.mq.enqueue_many(app.render.s(tag) for tag in "xyz"))
+    world.expect(*"xyz")

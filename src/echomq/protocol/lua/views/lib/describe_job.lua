@@ -21,7 +21,7 @@ end
 local LISTED = {
   'state', 'group', 'payload', 'last_error', 'attempts', 'failures', 'stalled', 'died_ms', 'cancel', 'parent',
   'parent_queue', 'dedup', 'progress', 'progress_number', 'behind', 'started', 'own_id', 'waits', 'finished_ms', 'lane',
-  'hours',
+  'hours', 'declined',
 }
 local FIRST_OPTION = #LISTED + 1
 for _, name in ipairs({ 'lane_rule', 'in', 'at', 'expires_in', unpack(KEPT) }) do LISTED[#LISTED + 1] = name end

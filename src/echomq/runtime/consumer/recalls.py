@@ -1,0 +1,72 @@
+"""Recalls the jobs that other workers have declined and that this worker can run (protocol §5).
+
+For the side of the worker that declines a job, see `app/execution/declining.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from echomq.identity.errors import EchoMQError
+from echomq.protocol.replies import Claims, Idle
+from echomq.protocol.verbs import declined
+from echomq.runtime.maintenance.heartbeat import DeclaringWorker, WorkerIdentity
+from echomq.wire import AsyncConnector
+
+_WATCH_S: Final = 1.1 * declined.NOTICE_MS / 1_000
+"""How long an empty list is watched after its notice, because jobs that are added that soon get no notice."""
+
+
+class Recalls:
+    """Tracks a queue's lists of declined jobs. `wake` makes the consumer claim. Times are on the event loop's clock."""
+
+    def __init__(self, queue: str, worker: WorkerIdentity, wake: Callable[[], None]) -> None:
+        self._queue = queue
+        self._worker = worker
+        self._wake = wake
+        self.lists: dict[str, float] = {}
+        """The lists that may have jobs for this worker, each with the time after which it is dropped if empty."""
+
+    def watch(self, list_name: str) -> None:
+        """Begin to recall a list's jobs, if this worker can run them."""
+        if self._can_run(list_name):
+            loop = asyncio.get_running_loop()
+            self.lists[list_name] = until = loop.time() + _WATCH_S
+            loop.call_at(until, self._wake)
+            self._wake()
+
+    def watch_existing(self, conn: AsyncConnector) -> None:
+        """Watch the lists that were announced before the consumer started. Call this before its first claim."""
+
+        def on_reply(reply: asyncio.Future[tuple[str, ...]]) -> None:
+            if not reply.cancelled() and reply.exception() is None:
+                for list_name in reply.result():
+                    self.watch(list_name)
+
+        if isinstance(self._worker, DeclaringWorker):
+            with suppress(EchoMQError):  # the jobs still become pending when they are due
+                conn.submit(declined.lists(self._queue)).add_done_callback(on_reply)
+
+    def send(self, conn: AsyncConnector, count: int, now: float, last_claims: Claims | None) -> None:
+        """Submit a recall of `count` jobs, to go just before a claim of as many."""
+        self.lists = {list_name: until for list_name, until in self.lists.items() if self._can_run(list_name)}
+        is_held = last_claims is not None and last_claims.idle in (Idle.PAUSED, Idle.CEILING, Idle.RATE)
+        with suppress(EchoMQError):  # the claim fails too, and both are sent again
+            reply = conn.submit(declined.recall(self._queue, self.lists, count), ordered=False, scheduled=False)
+            reply.add_done_callback(partial(self._on_reply, count, now, is_held))
+
+    def _on_reply(self, count: int, sent_at: float, is_held: bool, reply: asyncio.Future[int]) -> None:
+        if reply.cancelled() or reply.exception() is not None:
+            return
+        if reply.result() < count:
+            self.lists = {list_name: until for list_name, until in self.lists.items() if until > sent_at}
+        elif not is_held:
+            self._wake()  # go on even if the claim falls short, as it does when the recalled jobs' lanes are full
+
+    def _can_run(self, list_name: str) -> bool:
+        (name, digests), worker = declined.parse_list_name(list_name), self._worker
+        return isinstance(worker, DeclaringWorker) and not worker.lack_for(name) and worker.signatures not in digests
