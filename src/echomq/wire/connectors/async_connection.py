@@ -6,7 +6,7 @@ import asyncio
 import ssl
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from time import monotonic
 from typing import Any, Final, Protocol, TypeAlias, TypeVar, cast
 
@@ -35,6 +35,10 @@ class ConnectionOwner(Protocol):
 
     def flush(self) -> None:
         """Called when the connection can take more data."""
+        ...
+
+    def looking_up(self) -> AbstractContextManager[None]:
+        """Entered while the server's addresses are looked up."""
         ...
 
     def on_push(self, push: list[Reply]) -> None:
@@ -106,7 +110,7 @@ class AsyncConnection(asyncio.Protocol):
             await _with_timeout(timeout_s, self._loop.create_unix_connection(lambda: self, target.path))
             return
         context = tls or (target.tls.context() if target.tls is not None else None)
-        ips = await _with_timeout(timeout_s, host_addresses.resolve(target))
+        ips = await self._look_up(max(timeout_s, host_addresses.LOOKUP_S))
         for ip in ips:
             try:
                 await _with_timeout(timeout_s, self._open_tcp(ip, context))
@@ -117,6 +121,18 @@ class AsyncConnection(asyncio.Protocol):
             else:
                 host_addresses.record(target, ip, has_failed=False)
                 return
+
+    async def _look_up(self, timeout_s: float) -> list[str]:
+        """Return the host's IP addresses. A slow lookup says nothing about the server, so it has its own limit."""
+        if (ip := host_addresses.literal(self.target)) is not None:
+            return [ip]
+        try:
+            with self._owner.looking_up():
+                return await _with_timeout(timeout_s, host_addresses.resolve(self.target))
+        except TimeoutError as error:
+            raise ConnectError(
+                f"cannot connect to {self.target.address}: the DNS lookup of its name took over {timeout_s:g} s"
+            ) from error
 
     async def _open_tcp(self, ip: str, context: ssl.SSLContext | None) -> None:
         if context is None:

@@ -5,6 +5,7 @@ Invariants:
 * A call is written only once, unless the server reports that it did not run, or it only reads.
 * Any other call that had been written when the connection died fails with `DisconnectedError(sent=True)`.
 * A call that did not run waits for the server as long as `Outage.wait_s` allows, and for at least one connect.
+* The time that it takes to look up the server's address counts only towards a timeout that the caller has set.
 * Cancelling a caller never causes its reply to go to another caller.
 """
 
@@ -14,8 +15,8 @@ import asyncio
 import logging
 import time
 from collections import deque
-from collections.abc import AsyncGenerator, Callable
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Callable, Generator
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -35,13 +36,14 @@ from echomq.wire import fork
 from echomq.wire.call_kinds import IDLE_S
 from echomq.wire.cluster.known_clusters import raise_if_cluster
 from echomq.wire.connector_options import RECONNECT, ConnectorOptions
+from echomq.wire.connectors import host_addresses
 from echomq.wire.connectors.async_connection import AsyncCall, AsyncConnection, call_in_thread, fail, ignore_outcome
 from echomq.wire.connectors.blocking_connection import ask_once
 from echomq.wire.handshake import PERMANENT_ERRORS, ClusterFoundError, handshake
 from echomq.wire.outage import Outage, Reachability
 from echomq.wire.pipeline import PendingCall, refusal
 from echomq.wire.resp import pack, raw
-from echomq.wire.server_choice import Source, may_block, prepared
+from echomq.wire.server_choice import FixedSource, Source, may_block, prepared
 from echomq.wire.subscriptions import ChannelMap, MessageBuffer
 from echomq.wire.url import Target
 
@@ -92,6 +94,7 @@ class Reconnector:
         self._timer_at = _FOREVER
         self._opening: asyncio.Task[EchoMQError | None] | None = None
         self._preparing: asyncio.Future[Target] | None = None
+        self._lookup_began: float | None = None
         self._failures = 0
         self._was_connected = False
         self._last_error: EchoMQError | None = None
@@ -222,11 +225,31 @@ class Reconnector:
                     return
                 self._reachability.record_failure(time.monotonic() - (late.timeout or 0))
                 connection.drop(f"{late.call.verb} had no answer within {late.timeout:g} s: the server may be frozen")
+        elif self._lookup_began is not None and now < self._lookup_began + host_addresses.LOOKUP_S:
+            for entry in self._without_own_timeout():
+                entry.deadline = max(entry.deadline, now + self._reachability.connect_s(self._options))
         for entry in self._calls():
             if entry.deadline <= now:
                 self._give_up(entry)
         self._forget_finished()
         self._set_timer(min((entry.deadline for entry in self._calls()), default=_FOREVER))
+
+    @contextmanager
+    def looking_up(self) -> Generator[None]:
+        """Keep the waiting calls from timing out while the server's address is looked up, as in blocking code.
+
+        This covers a DNS lookup, and asking Sentinels or a cluster's nodes, which makes DNS lookups in a thread.
+        """
+        self._lookup_began = began = self._loop.time()
+        try:
+            yield
+        finally:
+            self._lookup_began, took = None, self._loop.time() - began
+            for entry in self._without_own_timeout():
+                entry.deadline += took
+
+    def _without_own_timeout(self) -> list[AsyncCall]:
+        return [entry for entry in self._unsent if self._options.own_limit_s(entry.timeout) == _FOREVER]
 
     def _calls(self) -> tuple[AsyncCall, ...]:
         if self.connection is None:
@@ -267,6 +290,8 @@ class Reconnector:
     def _no_connection(self, entry: AsyncCall) -> EchoMQError:
         what, cause = f"{entry.call.verb} {entry.call.subject}".strip(), self._last_error
         text = f"{what}: not sent, no connection to {self._address}{'' if cause is None else f' ({cause})'}"
+        if self._lookup_began is not None:
+            text += "; its address is still being looked up, so DNS may be slow"
         return self._reachability.not_sent(text, cause)
 
     def _forget_finished(self) -> None:
@@ -416,7 +441,8 @@ class Reconnector:
         from echomq.wire.cluster.first_connect import open_cluster
         from echomq.wire.cluster.slot_map import SubscriptionSource
 
-        slots = await call_in_thread(self._loop, lambda: open_cluster(target, self._options, ask_once))
+        with self.looking_up():
+            slots = await call_in_thread(self._loop, lambda: open_cluster(target, self._options, ask_once))
         self._source, self._is_cluster = SubscriptionSource(slots), True
         self._reachability.record_connect(replica=False)
         calls = [entry for entry in self._unsent if entry.call.command != "SUBSCRIBE"]
@@ -431,8 +457,10 @@ class Reconnector:
             self._preparing = call_in_thread(self._loop, partial(prepared, self._source))
             # Retrieve any exception, because nobody awaits the result if the connector is closed meanwhile.
             self._preparing.add_done_callback(ignore_outcome)
+        asks_other_servers = self._is_cluster or isinstance(self._source, FixedSource)
         try:
-            return await asyncio.shield(self._preparing)
+            with self.looking_up() if asks_other_servers else nullcontext():
+                return await asyncio.shield(self._preparing)
         finally:
             if self._preparing.done():
                 self._preparing = None

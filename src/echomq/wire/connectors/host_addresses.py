@@ -4,20 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from contextlib import suppress
 from ipaddress import ip_address
 from typing import Final
 
 from echomq.wire.url import Target
 
+LOOKUP_S: Final = 30.0
+"""The time limit of a DNS lookup. By default, glibc waits five seconds for each of up to three name servers, twice."""
+
 _failed: Final[set[tuple[str, int]]] = set()
 """The IP addresses and ports whose last connect has failed."""
 
 
+def literal(target: Target) -> str | None:
+    """Return the host if it is an IP address, which needs no lookup."""
+    try:
+        return str(ip_address(target.host))
+    except ValueError:
+        return None
+
+
 async def resolve(target: Target) -> list[str]:
     """Return the host's IP addresses in the resolver's order, but with failed ones at the end. Raises `OSError`."""
-    with suppress(ValueError):
-        return [str(ip_address(target.host))]  # an IP address needs no lookup, which would take a thread
     found = await asyncio.get_running_loop().getaddrinfo(target.host, target.port, type=socket.SOCK_STREAM)
     # Format each address with `getnameinfo`. Unlike the first item of the socket address, its result includes the scope
     # of a link-local address.
