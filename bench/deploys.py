@@ -21,7 +21,7 @@ from _server import Server
 from echomq import EchoMQ, Worker, metrics
 
 TARGET = 1.3
-ROUNDS = 3
+ROUNDS = 5
 ROWS: dict[str, tuple[int, float, dict[str, Any]]] = {
     "empty jobs": (50_000, 0, {}),
     "jobs of 5 ms": (5_000, 0.005, {}),
@@ -77,14 +77,20 @@ def measure(count: int, seconds: float, options: dict[str, Any], *, beside_old: 
         return took, used / took
 
 
+def compare(count: int, seconds: float, options: dict[str, Any]) -> tuple[float, float, float]:
+    """Return the seconds with the new worker alone, the ratio beside the old worker, and that worker's load."""
+    alone, _ = measure(count, seconds, options, beside_old=False)
+    beside, load = measure(count, seconds, options, beside_old=True)
+    return alone, beside / alone, load
+
+
 def main() -> int:
     logging.disable(logging.WARNING)
     worst = 0.0
     for name, row in ROWS.items():
         if all(word in name for word in sys.argv[1:]):
-            rounds = [(measure(*row, beside_old=False)[0], *measure(*row, beside_old=True)) for _ in range(ROUNDS)]
-            alone, beside, load = map(median, zip(*rounds, strict=True))
-            worst = max(worst, ratio := beside / alone)
+            alone, ratio, load = map(median, zip(*(compare(*row) for _ in range(ROUNDS)), strict=True))
+            worst = max(worst, ratio)
             told = f"{name}: {ratio:.2f} times the {alone:.1f} s alone; the old worker uses {load:.0%} of a core"
             print("met   " if ratio <= TARGET else "MISSED", told, flush=True)
     return int(worst > TARGET)

@@ -347,3 +347,14 @@ async def test_job_dies_if_no_worker_can_load_its_process(deploy, model_apps):
     broken, _ = model_apps
     async with deploy, broken.mq, serving(broken.mq, pool=1), serving(broken.mq, pool=1):
         await deploy.dies_when_due(await broken.predict.aenqueue())
+
+
+async def test_old_worker_stops_claiming_for_a_while_after_it_declines_jobs(deploy, monkeypatch):
+    monkeypatch.setattr("echomq.runtime.consumer.decline_pause._PER_JOB_S", 3_600)
+    render = deploy.new.job(name="render")(echo)
+    async with deploy, deploy.busy_new_worker(), serving(deploy.old, concurrency=1) as old_worker:
+        sent = await deploy.new.aenqueue_many(render.s(page) for page in range(20))
+        await deploy.declined(sent[0])
+        deploy.is_free.set()
+        assert await results(sent) == list(range(20))
+        assert old_worker.consumers[0].tally.claimed == 1

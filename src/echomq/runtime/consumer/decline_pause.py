@@ -12,7 +12,7 @@ from typing import Final
 from echomq.protocol.replies import Claimed
 from echomq.runtime.consumer.slots import Slots
 
-_PER_JOB_S: Final = 0.002
+_PER_JOB_S: Final = 0.005
 _FOR_LANE_S: Final = 0.02
 """The least pause after a job in a lane. Otherwise this consumer could fill the lane's limit again and again."""
 

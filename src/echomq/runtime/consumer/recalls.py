@@ -30,12 +30,15 @@ class Recalls:
         self._wake = wake
         self.lists: dict[str, float] = {}
         """The lists that may have jobs for this worker, each with the time after which it is dropped if empty."""
+        self._were_empty = False
+        """Whether the last recall has emptied the lists."""
 
     def watch(self, list_name: str) -> None:
         """Begin to recall a list's jobs, if this worker can run them."""
         if self._can_run(list_name):
             loop = asyncio.get_running_loop()
             self.lists[list_name] = until = loop.time() + _WATCH_S
+            self._were_empty = False
             loop.call_at(until, self._wake)
             self._wake()
 
@@ -53,6 +56,12 @@ class Recalls:
 
     def send(self, conn: AsyncConnector, count: int, now: float, last_claims: Claims | None) -> None:
         """Submit a recall of `count` jobs, to go just before a claim of as many."""
+        has_other_jobs = last_claims is not None and last_claims.idle is None
+        if self._were_empty and has_other_jobs and now < min(self.lists.values()):
+            # Under a backlog, a recall in each round trip would cost the server as much as the declines. Skip it, but
+            # make sure that another round trip follows if this claim falls short.
+            self._wake()
+            return
         self.lists = {list_name: until for list_name, until in self.lists.items() if self._can_run(list_name)}
         is_held = last_claims is not None and last_claims.idle in (Idle.PAUSED, Idle.CEILING, Idle.RATE)
         with suppress(EchoMQError):  # the claim fails too, and both are sent again
@@ -62,7 +71,8 @@ class Recalls:
     def _on_reply(self, count: int, sent_at: float, is_held: bool, reply: asyncio.Future[int]) -> None:
         if reply.cancelled() or reply.exception() is not None:
             return
-        if reply.result() < count:
+        self._were_empty = reply.result() < count
+        if self._were_empty:
             self.lists = {list_name: until for list_name, until in self.lists.items() if until > sent_at}
         elif not is_held:
             self._wake()  # go on even if the claim falls short, as it does when the recalled jobs' lanes are full
