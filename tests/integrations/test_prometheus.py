@@ -290,6 +290,8 @@ def test_not_loaded_is_reported_only_while_no_live_worker_can_run_the_next_job(s
         assert not reads_next_jobs.called
         mq.run(workers.beat(queue, "b", failed))
         assert scrape()[problem] == 1
+        mq.run(jobs.claim(queue))  # as while the load is retried
+        assert scrape()[problem] == 1
 
 
 MODEL_TASKS = """

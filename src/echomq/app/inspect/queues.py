@@ -172,10 +172,12 @@ def explained(summary: QueueOverview) -> Plan[QueueInfo]:
     seen, limits = summary.seen, summary.seen.settings
     workers: list[WorkerInfo] = []
     next_jobs: list[JobView] = []
-    if seen.workers_alive and (summary.pending or seen.scheduled):
+    # While a load is retried, the job that waits for it is active.
+    awaits_load = seen.workers_not_loaded and seen.active > 0
+    if seen.workers_alive and (summary.pending or seen.scheduled or awaits_load):
         workers = yield from workers_of(summary.queue, seen.now_ms)
     if workers:
-        for place in ("pending", "scheduled"):
+        for place in ("pending", "scheduled", "active") if awaits_load else ("pending", "scheduled"):
             batch = yield from job_walk.read(summary.queue, place, count=_NEXT_JOBS)
             next_jobs += [job for _, job in batch.jobs]
         backlogs = (lanes for lanes in summary.in_lanes if lanes.why in (None, HoldReason.LANE_ORDER))
