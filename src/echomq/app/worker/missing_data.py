@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.verbs import copying, workers
 from echomq.protocol.views.queue_view import copy_warning
-from echomq.runtime.connection_factory import ConnectionFactory
+from echomq.runtime.consumer.consumer import Consumer
 from echomq.wire import AsyncConnector
 
 log: Final = logging.getLogger("echomq.worker")
@@ -23,12 +23,24 @@ class DataWatch:
     Every worker compares the data's id with the one that it read last, so all report a loss, not only the first.
     """
 
-    def __init__(self, *, is_enabled: bool) -> None:
-        self._is_enabled = is_enabled
+    def __init__(self, *, uses_data_id: bool) -> None:
+        self._uses_data_id = self._needs_first_read = uses_data_id
         self._data_id: str | None = None
 
+    def check_at_start(self, queue: str, consumer: Consumer) -> None:
+        """Check the queue of a consumer that has just started. For the first consumer, also read the data's id.
+
+        The replies are not awaited, so that a cluster's frozen primary does not hold up the other queues.
+        """
+        with suppress(EchoMQError):  # the consumer itself reports an outage
+            consumer.submit(copying.is_incomplete(queue)).add_done_callback(partial(_report_copy, queue))
+            if self._needs_first_read:
+                self._needs_first_read = False
+                consumer.submit(workers.data_id()).add_done_callback(self._on_first_read)
+
     async def check(self, conn: AsyncConnector) -> None:
-        if not self._is_enabled:
+        """Read the data's id, and log an error if it has changed."""
+        if not self._uses_data_id:
             return
         with suppress(EchoMQError):  # the next check may get through
             data_id = await conn.run(workers.data_id())
@@ -40,14 +52,11 @@ class DataWatch:
                 )
             self._data_id = data_id
 
-
-async def check_at_start(factory: ConnectionFactory, data_watch: DataWatch, queues: Iterable[str]) -> None:
-    """Read the data's id, and report the queues that are incomplete copies. Only a failure to connect is raised."""
-    async with await factory.aconnect("start") as conn:
-        await asyncio.gather(data_watch.check(conn), *(_check_copy(conn, queue) for queue in queues))
+    def _on_first_read(self, reply: asyncio.Future[str]) -> None:
+        if not reply.cancelled() and reply.exception() is None:
+            self._data_id = reply.result()
 
 
-async def _check_copy(conn: AsyncConnector, queue: str) -> None:
-    with suppress(EchoMQError):  # the queue's consumer reports an outage
-        if await conn.run(copying.is_incomplete(queue)):
-            log.error("queue %s: %s", queue, copy_warning(queue))
+def _report_copy(queue: str, is_incomplete: asyncio.Future[bool]) -> None:
+    if not is_incomplete.cancelled() and is_incomplete.exception() is None and is_incomplete.result():
+        log.error("queue %s: %s", queue, copy_warning(queue))
