@@ -95,7 +95,8 @@ class Declining:
 
     async def _search(self, queue: str, name: str, lacks: Lack) -> WorkerSearch:
         """Look for a worker that can run the job. The jobs of a backlog share one search."""
-        key, worker = (queue, name, lacks), self._worker
+        key: tuple[str, str, Lack] = (queue, name, lacks)
+        worker = self._worker
 
         def forget_later(task: asyncio.Task[WorkerSearch]) -> None:
             workers = 0 if task.cancelled() or task.exception() else task.result().live_workers

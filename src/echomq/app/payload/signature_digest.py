@@ -69,6 +69,7 @@ class _Types:
                 for name, field in fields.items()
             ]
         hints = {name: self.describe(hint) for name, hint in get_type_hints(kind, include_extras=True).items()}
+        required_keys = sorted(getattr(kind, "__required_keys__", ()))
         if not hints or issubclass(kind, dict):
-            return hints, sorted(getattr(kind, "__required_keys__", ()))
+            return hints, required_keys
         return hints, [_parameter(parameter) for parameter in inspect.signature(kind).parameters.values()]
