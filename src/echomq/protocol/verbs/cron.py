@@ -275,7 +275,7 @@ def due(queue: str, *, now_ms: int, limit: int = 100, unless_paused: bool = Fals
 
 
 def coming(queue: str, after_ms: int, until_ms: int, *, skip: int, limit: int) -> Call[tuple[int, tuple[CronDue, ...]]]:
-    """Return how many schedules in `cron` and `plans` will be due in a time range, and a page of them."""
+    """Return how many schedules in `cron` and `plans` are due in a time range, and a page of them."""
 
     def decode(reply: Reply) -> tuple[int, tuple[CronDue, ...]]:
         total, page = as_list(reply)
@@ -322,9 +322,13 @@ def _fired(reply: Reply) -> CronFired:
     return CronFired(Firing(as_text(verdict)), at if at >= 0 else None, as_texts(ids))
 
 
-def has_one_occurrence(call: Call[object]) -> bool:
-    """Return whether `call` is a `fire` call with exactly one occurrence, as `fire_many` requires."""
-    return call.script is _FIRE and len(call.args) == 10
+def count_occurrences(call: Call[object]) -> int | None:
+    """Return how many occurrences a `fire` call has, or None for any other call."""
+    return len(_id_positions(call)) if call.script is _FIRE else None
+
+
+def _id_positions(call: Call[object]) -> range:
+    return range(6, len(call.args), 4)
 
 
 def fire_many(
@@ -341,8 +345,11 @@ def fire_many(
 
     args: list[Arg] = []
     for call in calls:
+        args.append(len(call.args))
+        start = len(args)
         args += call.args
-        args[-4] = mint()
+        for position in _id_positions(call):
+            args[start + position] = mint()
     return Call("fire many", (keys(queue).cron,), tuple(args), decode, _FIRE_MANY, subject=queue)
 
 

@@ -42,6 +42,7 @@ class Chore(Enum):
 
     REVIEW_SCHEDULES = auto()
     PREPARE_FIRES = auto()
+    FIRE_SIMULTANEOUS = auto()
     REPORT_PARENT_DEATHS = auto()
     DELIVER_OUTBOX = auto()
     FINISH_FLOWS = auto()
@@ -55,7 +56,7 @@ _DELIVERIES: Final = (Chore.REPORT_PARENT_DEATHS, Chore.DELIVER_OUTBOX, Chore.AD
 """The chores to run after a job's death, or after a new parent notice in the outbox."""
 
 _JOB_PRODUCING_CHORES: Final = frozenset(
-    {Chore.REVIEW_SCHEDULES, Chore.DELIVER_OUTBOX, Chore.FINISH_FLOWS, Chore.ADMIT_CALLBACKS}
+    {Chore.REVIEW_SCHEDULES, Chore.FIRE_SIMULTANEOUS, Chore.DELIVER_OUTBOX, Chore.FINISH_FLOWS, Chore.ADMIT_CALLBACKS}
 )
 """The chores that may make a job pending. A burst must wait for them before it ends."""
 
@@ -75,7 +76,7 @@ class _ChoreSpec:
 class Chores:
     """Plans and runs one queue's maintenance tasks. A chore is skipped if the argument that it needs is None.
 
-    `timer` knows when `schedules` are next due, and `on_moved` is called if a schedule review changes that time.
+    `timer` knows when `schedules` are next due, and `on_moved` is called if a chore changes that time.
     `on_done` is called when `is_busy` may have become false. Times are seconds on the event loop's clock.
     """
 
@@ -103,6 +104,8 @@ class Chores:
         if schedules is not None and timer is not None:
             is_near = partial(_should_prepare, schedules, timer)
             table[Chore.PREPARE_FIRES] = _ChoreSpec(1, partial(self._prepare_fires, schedules, timer), is_near)
+            fire = partial(self._fire_simultaneous, schedules, timer, on_moved)
+            table[Chore.FIRE_SIMULTANEOUS] = _ChoreSpec(0, fire, lambda _: schedules.simultaneous.are_found)
         table[Chore.REPORT_PARENT_DEATHS] = _ChoreSpec(0, parent_deaths.report)
         table[Chore.DELIVER_OUTBOX] = _ChoreSpec(OUTBOX_BEATS, self.outbox.deliver)
         table[Chore.FINISH_FLOWS] = _ChoreSpec(CALLBACK_BEATS, lambda conn: conn.run(finish_interrupted(queue)))
@@ -210,6 +213,18 @@ class Chores:
     async def _prepare_fires(self, schedules: ScheduleRunner, timer: DueTimer, conn: AsyncConnector) -> None:
         if await schedules.prepared.step(conn, timer.server_ms(asyncio.get_running_loop().time())):
             self.plan(Chore.PREPARE_FIRES)
+
+    async def _fire_simultaneous(
+        self, schedules: ScheduleRunner, timer: DueTimer, on_moved: Callable[[], None], conn: AsyncConnector
+    ) -> None:
+        """Fire schedules while the consumer runs their jobs. The resumed timer leads to the next step."""
+        timer.is_paused = True
+        try:
+            await schedules.fire_simultaneous(conn, timer.server_ms(asyncio.get_running_loop().time()))
+        finally:
+            timer.is_paused = False
+            on_moved()
+            self._on_done()
 
     async def _run_chore(self, chore: Chore, conn: AsyncConnector) -> None:
         del self._planned[chore]

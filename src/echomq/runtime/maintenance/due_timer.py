@@ -35,6 +35,8 @@ class DueTimer:
         self.on_duty = True
         self.yields = False
         """Whether this consumer leaves due times to other consumers until its next beat."""
+        self.is_paused = False
+        """Whether due schedules are being fired in the background, so that the due time needs no attention."""
         self.next_ms: int | None = None
         """The earliest due time that a claim has reported, on the server's clock."""
         self.stuck_ms: int | None = None
@@ -87,7 +89,7 @@ class DueTimer:
     def waiting(self) -> bool:
         """Whether there is a due time to wait for, and the server's clock is known."""
         known = self.next_ms is not None and self._ahead_ms > -math.inf
-        return known and self.next_ms != self.stuck_ms and not self.yields
+        return known and self.next_ms != self.stuck_ms and not self.yields and not self.is_paused
 
     def due(self, at: float) -> bool:
         return self.next_ms is not None and self.waiting and self.server_ms(at) >= self.next_ms

@@ -57,7 +57,7 @@ class PreparedFires:
         else:
             _, page = await conn.run(cron.coming(self._queue, *self._span, skip=self._pages.popleft(), limit=PER_CALL))
             for due in filter(_can_prepare, page):
-                if (call := self._build(due)) is not None and cron.has_one_occurrence(call):
+                if (call := self._build(due)) is not None and cron.count_occurrences(call) == 1:
                     insort(self._fires, _Fire(due.due_ms, call), key=lambda fire: fire.due_ms)
         return bool(self._pages)
 

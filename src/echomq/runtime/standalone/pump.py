@@ -23,7 +23,7 @@ async def advance(conn: AsyncConnector, queue: str, batch: int, schedules: Sched
     while await conn.run(jobs.promote(queue, batch)) >= batch:
         pass
     now_ms = await conn.run(clock(queue))
-    return now_ms, await schedules.fire(conn, now_ms)
+    return now_ms, await schedules.fire(conn, now_ms) + await schedules.fire_simultaneous(conn, now_ms)
 
 
 class Pump(Loop):

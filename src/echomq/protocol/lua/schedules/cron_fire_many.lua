@@ -1,27 +1,30 @@
 #!lua
--- cron fire many: fire several schedules with one occurrence each, unless the queue is paused (protocol §9). A schedule
--- that has changed, is not due or raises an error is skipped; the client then calls cron_fire.lua, which reports the
--- reason.
+-- cron fire many: fire several schedules, unless the queue is paused (protocol §9). A schedule that has changed, is not
+-- due or raises an error is skipped; the client then calls cron_fire.lua, which reports the reason.
 -- KEYS[1] -> cron
--- ARGV -> per schedule, the ten arguments of cron_fire.lua, with the stamp that cron_coming.lua returned
+-- ARGV -> per schedule, the number of its arguments, then the arguments of cron_fire.lua, with the stamp that
+--   cron_coming.lua returned
 -- returns the number of schedules that advanced, and the enqueued ids; EMQKIND
 -- @include collect_garbage
 -- @include check_job_id
 -- @include fire_schedule
-for i = 7, #ARGV, 10 do
-  local refused = check_job_id(ARGV[i])
-  if refused then return refused end
+local names, starts, at = {}, {}, 1
+while at <= #ARGV do
+  names[#names + 1], starts[#starts + 1] = ARGV[at + 1], at
+  for i = at + 7, at + ARGV[at], 4 do
+    local refused = check_job_id(ARGV[i])
+    if refused then return refused end
+  end
+  at = at + ARGV[at] + 1
 end
 if best_effort('HGET', base .. 'meta', 'paused') then return { 0, {} } end
-local names, advanced, ids = {}, 0, {}
-for i = 1, #ARGV, 10 do names[#names + 1] = ARGV[i] end
-local scores = redis.call('ZMSCORE', KEYS[1], unpack(names))
+local advanced, ids, scores = 0, {}, redis.call('ZMSCORE', KEYS[1], unpack(names))
 for n, name in ipairs(names) do
   local kind = scores[n] and 'cron' or registry_of(name)
   local score = scores[n] or best_effort('ZSCORE', base .. kind, name)
   -- Check the score before reading the record, so that losing the race to another worker is cheap.
   if score and tonumber(score) <= now then
-    local _, verdict = pcall(fire_schedule, kind, score, n * 10 - 9, n * 10, ids, true)
+    local _, verdict = pcall(fire_schedule, kind, score, starts[n] + 1, (starts[n + 1] or at) - 1, ids, true)
     if verdict == 'fired' then advanced = advanced + 1 end
   end
 end
