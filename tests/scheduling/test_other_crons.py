@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 
 import pytest
@@ -38,7 +39,12 @@ def test_eventbridge_expression_error_suggests_the_equivalent_cron_line(theirs: 
     [
         ("0 9 ? * 2-6", "here 1 is Monday"),
         ("0 0 9 1-7 * MON", "mon#1"),
-        ("0 9 15-21 * 5", "fri#3"),
+        ("0 9 15-21 * 5", "['0 9 15-21 * *', '0 9 * * 5']"),
+        *((f"0 9 {days}", "Celery") for days in ("2-8 * wed", "25-31 * fri", "1-7,15-21 * mon", "1-3 * mon-fri")),
+        ("0 9 */2 * mon", ""),
+        ("0 9 1 * */2", ""),
+        ("0 9 1 * ?", ""),
+        ("@weekly", ""),
         ("0 9 ? * MON-FRI", ""),
         ("0 9 ? * FRI#3", ""),
         ("0 9 1-7 * *", ""),
@@ -50,6 +56,16 @@ def test_ambiguous_cron_line_is_accepted_with_a_warning(
     parse_new_cron.cache_clear()
     parse_new_cron(line)
     assert [warning in each for each in caplog.messages] == [True] * bool(warning)
+
+
+@pytest.mark.parametrize("line", ["0 9 2-8 * wed", "30 0 9 L,15W jan-jun friL", "0 9 1 */2 mon#2"])
+def test_list_suggested_for_a_day_or_a_weekday_has_the_same_times_and_no_warning(
+    line: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    parse_new_cron.cache_clear()
+    times = Cron(line).preview(60)
+    assert Cron(ast.literal_eval(caplog.messages[0].partition("write the list ")[2])).preview(60) == times
+    assert len(caplog.messages) == 1
 
 
 @pytest.mark.slow

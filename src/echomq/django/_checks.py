@@ -8,7 +8,8 @@ from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
-from echomq.django._app import ALIAS, ENTRY, OPTIONS
+from echomq.app.schedules.django_zone import zone_warning
+from echomq.django._app import ALIAS, ENTRY, OPTIONS, mq
 from echomq.django._modules import skipped
 from echomq.django._settings import loaded_mask, misplaced
 
@@ -56,3 +57,12 @@ def check_options(**_: Any) -> list[checks.CheckMessage]:
         )
         for word, near in misplaced(ENTRY).items()
     ]
+
+
+def check_time_zone(**_: Any) -> list[checks.CheckMessage]:
+    """Point out that a declared schedule ignores `TIME_ZONE`. The level is Info, so `--fail-level WARNING` passes."""
+    for job in mq.jobs.values():
+        for schedule in job.defaults.schedules:
+            if warning := zone_warning(mq, schedule.timing, job.name):
+                return [checks.Info(f"{warning[0].upper()}{warning[1:]}.", id="echomq.I001")]
+    return []

@@ -1,4 +1,4 @@
-"""Detects cron lines that mean something else in EventBridge, Quartz or Spring, and suggests what to write instead."""
+"""Detects cron lines that mean something else in Celery, EventBridge, Quartz or Spring, and suggests what to write."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ _log: Final = logging.getLogger("echomq")
 
 _FROM_SUNDAY: Final = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT")
 _WEEKDAY_NUMBER: Final = re.compile(r"(?<![#/0-9])[0-9]+")
-_WEEKS: Final = {"1-7": 1, "8-14": 2, "15-21": 3, "22-28": 4}
 _USE_NAMES: Final = "write the weekday's name, as in MON-FRI, FRI#3 or FRIL"
 
 
@@ -36,22 +35,18 @@ def _named_from_sunday(number: re.Match[str]) -> str:
 
 def check_meaning(text: str, fields: list[str]) -> None:
     """Reject or warn about a valid line that was probably written for another cron dialect. `fields` are uppercase."""
-    day, _, weekday = fields[-3:]
+    *times, day, month, weekday = fields
     if "?" in fields and _WEEKDAY_NUMBER.search(weekday):
         other = "Quartz" if len(fields) == 6 else "EventBridge"
         doubt = f"cron line {text!r:.200} looks like {other}'s, where weekday 1 is Sunday, but here 1 is Monday"
         if len(fields) == 6:
             raise InvalidInputError(f"{doubt}: {_USE_NAMES}")
         _log.warning("%s: %s", doubt, _USE_NAMES)
-    if day in _WEEKS and re.fullmatch(r"[A-Z]{3,}|[0-7]", weekday):
-        name = _FROM_SUNDAY[int(weekday) % 7] if weekday.isdigit() else weekday[:3]
+    if not any(field.startswith("*") or field == "?" for field in (day, weekday)):
         _log.warning(
-            "cron line %r runs on each of the days %s and also on every %s: for only the %s among those days, write * "
-            "as the day and %s#%d as the weekday",
+            "cron line %.200r runs if either its day or its weekday matches, whereas Celery and Spring require both. "
+            "To require both, write * as the day and a weekday such as mon#1 (the month's first Monday), or use an "
+            "RRULE with BYMONTHDAY and BYDAY. If you mean either, write the list %.400r",
             text,
-            day,
-            name,
-            name,
-            name.lower(),
-            _WEEKS[day],
+            [" ".join([*times, *days]).lower() for days in ((day, month, "*"), ("*", month, weekday))],
         )

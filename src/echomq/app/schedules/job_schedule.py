@@ -13,6 +13,7 @@ from echomq.app.client.job_handle import Job
 from echomq.app.client.lane_options import in_lane
 from echomq.app.client.send_options import SendOptions, Use
 from echomq.app.payload.signature import Arguments
+from echomq.app.schedules.django_zone import warn_of_ignored_zone
 from echomq.app.schedules.registration import Registered, register
 from echomq.app.schedules.schedule_handle import Schedule
 from echomq.app.schedules.schedule_options import Timing
@@ -147,6 +148,7 @@ def definition_for(
     options = in_lane(options, job.arguments, args, kwargs)
     template = job.encoded(args, kwargs, options)
     timing = read_calendars(timing, _now_ms(job))
+    warn_of_ignored_zone(job.mq, timing, job.name)
     definition = replace(timing.definition, template=template, owner=owner, expires_in_ms=options.expires_ms)
     return with_options(definition, options.for_server), timing
 
