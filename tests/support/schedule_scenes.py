@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from echomq import EchoMQ
+from echomq.protocol.call import Call
+from echomq.protocol.keys import keys
 from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleRecord, ScheduleRecords
 from echomq.protocol.verbs import cron, jobs
 from echomq.protocol.verbs.cron import CronFired, Occurrence
@@ -55,3 +58,9 @@ def again(scene: Scene) -> int:
     slot = scene.now_ms() - 5
     scene.execute("ZADD", scene.keys.cron, "XX", slot, "n")
     return slot
+
+
+def age_blockage(mq: EchoMQ, queue: str, name: str, *, minutes: int) -> None:
+    """Wait until a job holds a schedule up, and then make that seem to have begun so much earlier."""
+    words = ("XX", "INCR", -minutes * 60_000, name)
+    wait_until(lambda: mq.run(Call("age", (keys(queue).metrics_blocked,), words, bool, command="ZADD")))

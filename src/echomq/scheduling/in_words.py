@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Final
@@ -61,6 +62,7 @@ def _cron_words(line: str) -> str:
         words = CronSim(" ".join(fields), datetime.now(UTC)).explain().replace("the last day", days)
     except (ValueError, LookupError, AssertionError):  # cronsim runs some lines that it cannot explain
         return f"at {line}"
+    words = re.sub(r"\b([0-9]+)th\b", lambda match: _nth(int(match[1])), words)  # cronsim writes "31th"
     return words[0].lower() + words[1:].replace("second second", "other second")
 
 

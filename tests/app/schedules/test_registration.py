@@ -196,6 +196,17 @@ def test_after_end_option_counts_the_period_from_the_last_runs_end_whatever_its_
     assert (rig.fire(1.5), rig.fire(0.5), rig.fire(9)) == (0, 1, 1)
 
 
+@pytest.mark.parametrize("text", ["same", "changed"])
+def test_registering_an_overdue_after_end_schedule_reports_no_dropped_run(rig: Rig, text: str) -> None:
+    rig.send.every(hours=1, name="n", after_end=True).register("same")
+    assert rig.fire() == 1
+    job = rig.claim()
+    rig.mq.run(jobs.complete(rig.queue, job.id, job.token))
+    rig.advance(2)
+    done = rig.send.every(hours=1, name="n", after_end=True).register(text)
+    assert (done.dropped, rig.fire()) == (0, 1)
+
+
 def test_raising_max_runs_does_not_repeat_a_run_with_the_after_end_option(rig: Rig) -> None:
     rig.send.every(hours=1, name="n", after_end=True, max_runs=2).register()
     for _ in range(2):

@@ -124,6 +124,21 @@ def test_first_run_after_a_move_continues_the_old_schedules_interval(site: Deplo
     assert (sent["since_ms"], sent["slot_ms"]) == (slot_ms - 3_600_000, slot_ms)
 
 
+@pytest.mark.parametrize(("queue", "kept"), [("a", 3), ("b", 0)])
+def test_renamed_schedule_keeps_its_last_runs_unless_it_changes_its_queue(
+    site: Deployment, queue: str, kept: int
+) -> None:
+    site.begin_with(old := site.version("a", Every(seconds=0.01, name="n")))
+    assert [fire(old) for _ in range(3)] == [1, 1, 1]
+    runs = [run.id for run in old.schedule("n", queue="a").last_runs()]
+    start(new := site.version(queue, Every(seconds=0.01, name="m")))
+    assert [run.id for run in new.schedule("m", queue=queue).last_runs()] == runs[:kept]
+    assert len(runs) == 3
+    if kept:  # no other field may be lost either, except those that describe the declaration or its rest
+        before, after = (set(site.raw.execute("HKEYS", f"emq:{{a}}:cron:{name}")) for name in "nm")
+        assert before - after == {b"rest", b"resting"}
+
+
 def test_rollback_over_several_moves_continues_from_the_latest_state(site: Deployment) -> None:
     site.begin_with(first := site.version("a"))
     start(site.version("b"))

@@ -18,6 +18,7 @@ from echomq.runtime.consumer import consumer, fetcher
 from echomq.runtime.maintenance import blocked_warning
 from support.apps import burst, live_worker
 from support.pages import show
+from support.schedule_scenes import age_blockage
 from support.servers import wait_until
 
 
@@ -26,7 +27,7 @@ def logged(caplog, text):
 
 
 @pytest.mark.parametrize("cause", ["skip", "dedup", pytest.param("wait", marks=pytest.mark.slow)])
-def test_schedule_blocked_by_a_hung_run_is_reported_until_the_run_ends(mq, queue, caplog, monkeypatch, cause):
+def test_schedule_blocked_by_a_run_is_reported_from_five_minutes_until_its_end(mq, queue, caplog, monkeypatch, cause):
     monkeypatch.setattr(blocked_warning, "_CHECK_S", 0)
     may_end = threading.Event()
     poll = mq.job(name="poll")(lambda: may_end.wait(60))
@@ -36,6 +37,9 @@ def test_schedule_blocked_by_a_hung_run_is_reported_until_the_run_ends(mq, queue
         poll.every(seconds=0.05, name="bank", overlap=cause).register()
     with live_worker(mq):
         try:
+            age_blockage(mq, queue, "bank", minutes=1)
+            assert (mq.queue(queue).info().blocked_schedules, logged(caplog, "keeps skipping")) == ((), [])
+            age_blockage(mq, queue, "bank", minutes=4)
             wait_until(lambda: logged(caplog, "'bank' keeps skipping") and mq.queue(queue).info().active)
             (run,), info = mq.inspect.running(), mq.queue(queue).info()
             assert (info.problems, "give the job a timeout" in info.blocked_schedules[0]) == ((), True)
@@ -122,6 +126,7 @@ def test_schedule_blocked_by_a_sleeping_run_is_reported_on_a_cluster_unless_paus
         nap = mq.job(name="nap")(lambda: current_job().sleep("long", hours=1))
         nap.every(seconds=0.05, name="naps", overlap="skip").register()
         with live_worker(mq):
+            age_blockage(mq, queue, "naps", minutes=5)
             wait_until(lambda: logged(caplog, "'naps' keeps skipping") and mq.queue(queue).info().scheduled)
         assert "is waiting" in mq.queue(queue).info().blocked_schedules[0]
         mq.schedule("naps").pause()

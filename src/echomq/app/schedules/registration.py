@@ -145,6 +145,8 @@ def _abandoned_due_slots(old: ScheduleRecord, new: ScheduleDefinition, next_run:
     before, slot_ms = old.definition, stored_slot(old)
     if before is None or slot_ms is None or old.next_ms is None or slot_ms > now_ms:
         return []
+    if next_run.slot_ms is None and next_run.due_ms == old.next_ms:
+        return []  # an `after_end` schedule keeps its next run, of which only the due time is stored
     is_due = next_run.slot_ms is not None and next_run.slot_ms <= now_ms
     if is_due and (new.catch_up != "all" or same_times(before, new)):
         return []

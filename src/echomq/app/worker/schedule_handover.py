@@ -81,6 +81,7 @@ _HISTORY_FIELDS: Final = (
     "last_run_ms",
     "last_late_ms",
     "last_id",
+    "earlier_ids",
     "former_id",
     "ended_ms",
     "other_ids",

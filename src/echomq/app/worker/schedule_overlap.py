@@ -16,6 +16,8 @@ from echomq.protocol.stored_schedules import StoredSchedule, update
 from echomq.protocol.verbs import admin
 
 _CONFIRMED_MS: Final = 60_000
+_MAY_BE_UNFINISHED: Final = ("former_id", "other_ids", "last_id")
+"""The fields of a schedule with the ids of the runs that `overlap` and `after_end` wait for."""
 _UNFINISHED: Final = (State.PENDING, State.SCHEDULED, State.ACTIVE, State.AWAITING_CHILDREN)
 
 
@@ -26,8 +28,8 @@ def left_behind(stored: StoredSchedule, queue: str) -> Plan[dict[str, str]]:
     """
     if queue == stored.place.queue:
         return {}
-    fields = {"former_id": "", "other_ids": "", "last_id": ""}
-    for job_id in " ".join(map(stored.text, fields)).split():
+    fields = dict.fromkeys((*_MAY_BE_UNFINISHED, "earlier_ids"), "")  # these ids mean nothing in the new queue
+    for job_id in " ".join(map(stored.text, _MAY_BE_UNFINISHED)).split():
         if (yield from _may_run(stored.place.queue, job_id)):
             return fields | {"left_queue": stored.place.queue, "left_id": job_id} | _confirmed(stored)
     return fields
