@@ -4,6 +4,7 @@ import time
 from datetime import timedelta
 
 from echomq import CatchUp, Every, current_job
+from echomq.runtime.maintenance import simultaneous_schedules
 from support.faults.scenarios import scenario, variants
 from support.faults.simulation.scheduler import START
 
@@ -72,6 +73,26 @@ def schedule_runs_twice(world, options):
     world.until(lambda: len(world.tags()) >= 2, "the schedule has stopped")
     world.expect(*world.tags()[:2])
     time.sleep(2)
+
+
+@scenario
+def schedules_simultaneous(world):
+    simultaneous_schedules.MAX_IN_ORDER, simultaneous_schedules._PAGES_PER_TURN = 25, 1  # so that a few are enough
+    names = [f"customer {number}" for number in range(40)]
+
+    @world.job()
+    async def digest(name: str) -> None:
+        world.record(name)
+
+    def register(app):
+        for name in names:
+            app.digest.every(hours=1, name=name, anchor=START + timedelta(seconds=1)).register(name)
+
+    world.without_faults(register)
+    time.sleep(1)
+    world.start_workers()
+    world.until(lambda: len(set(world.tags())) == len(names), "a schedule did not run")
+    world.expect(*names)
 
 
 @scenario
