@@ -237,3 +237,28 @@ def test_the_agent_executes_exactly_what_was_approved(recipe, server, capsys, se
         assert "".join(job.get(0)) == "".join(proposals) + "That is all."
     executed = re.findall("Executing (.*),", printed + capsys.readouterr().out)
     assert executed == (proposals if second == "approved" else proposals[:1])
+
+
+def test_reminder_follows_its_appointment_and_can_be_cancelled_and_set_again(recipe, server, capsys):
+    reminders = recipe("reminders")
+    mq = reminders.mq
+
+    def set_in(days):
+        reminders.set_reminder(17, datetime.now(UTC) + timedelta(days=days))
+
+    def count_after(days):
+        mq.clock.advance(days=days)
+        mq.drain_blocking(raise_errors=True)
+        return capsys.readouterr().out.count("Reminder for booking 17")
+
+    with mq.testing(server.url):
+        set_in(3)
+        set_in(6)
+        assert (count_after(4), count_after(2)) == (0, 1)
+        set_in(3)
+        reminders.cancel_reminder(17)
+        assert count_after(9) == 0
+        set_in(3)
+        mq.find("booking-17").cancel()
+        set_in(0.1)
+        assert (count_after(0), count_after(9)) == (1, 0)

@@ -271,6 +271,7 @@ FLAT: dict[str, Verb] = {
     "enqueue many": lambda s: jobs.enqueue_many(s.queue, [(s.mint(), b"p"), (s.mint(), b"p")]),
     "schedule": lambda s: jobs.enqueue_at(s.queue, s.mint(), b"p", at_ms=5),
     "reschedule": lambda s: jobs.reschedule(s.queue, later(s), at_ms=9),
+    "reschedule job": lambda s: jobs.reschedule_job(s.queue, later(s), at_ms=9),
     "admit": lambda s: admission.admit(
         s.queue, s.mint(), b"p", at_ms=5, group=A, lane_text="a", dedup=admission.Dedup("k")
     ),

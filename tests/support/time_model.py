@@ -104,6 +104,18 @@ class Model:
         self.jobs.append(job)
         return job
 
+    def can_move(self, job: ModelJob) -> bool | None:
+        """Return whether `reschedule` moves the job, or None if that depends on when a worker last claimed it."""
+        if job.end or (job.runs and self.lanes[job.lane].is_ordered):
+            return False
+        if self.now < job.due:
+            return True
+        return None if job.hours else False
+
+    def move(self, job: ModelJob, delay: int) -> None:
+        job.expiry += max(0, self.now + delay - job.due)
+        job.due = self.now + delay
+
     def unfinished(self, now: int) -> list[ModelJob]:
         return [job for job in self.jobs if not job.end and now < job.expiry]
 

@@ -69,6 +69,8 @@ def _describe(error: Any, message: str) -> str:
 def _suggest_command(word: str, context: Any) -> str:
     if context.parent is None and word in ("retry", "cancel", "remove", "promote"):
         return f"write echomq job ID --{word.replace('promote', 'now')}"
+    if context.parent is None and word == "reschedule":
+        return "write echomq job ID --at TIME"
     return (
         f"nearest: {nearest(word, [name for name, command in context.command.commands.items() if not command.hidden])}"
     )

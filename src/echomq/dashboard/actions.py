@@ -13,7 +13,7 @@ from echomq.app.inspect.actions import Action, FoundJob, Targets
 from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.queue_names import all_queues
-from echomq.dashboard import backfill_form, edit_and_resend, lane_settings, queue_settings, signal_form
+from echomq.dashboard import backfill_form, edit_and_resend, lane_settings, queue_settings, reschedule_form, signal_form
 from echomq.dashboard.job_filter import FIELDS, chosen_times, job_filter
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
@@ -52,6 +52,7 @@ _DONE_MESSAGES: Final = {
     "copy": "The copy is sent. This is its page.",
     "signal": "The job has taken the signal.",
     "promote": "Made {} due now.",
+    "reschedule": "The job is rescheduled.",
     "pause-queue": "The queue is paused: none of its jobs starts until you resume it.",
     "resume-queue": "The queue is resumed.",
     "set-queue": "The limit is changed, for all workers.",
@@ -80,6 +81,8 @@ def ask(visit: Visit) -> Page:
         return _question(visit, "Run a changed copy", edit_and_resend.form(visit), "Run the copy", "Go back")
     if do == signal_form.ACTION:
         return _signal_question(visit)
+    if do == reschedule_form.ACTION:
+        return _reschedule_question(visit)
     if do in lane_settings.ACTIONS:
         title, text, yes, other = lane_settings.question(visit, name)
         return _question(visit, title, text, yes, "Leave it", other=other)
@@ -122,6 +125,8 @@ def warning(visit: Visit) -> Page | None:
         return _question(visit, f"{yes} of {short(chosen.name)}?", backfill_form.summary(chosen), yes, "Send none")
     if visit.param("do") == signal_form.ACTION and (mistake := signal_form.mistake(visit)):
         return replace(_signal_question(visit, mistake), status=400)
+    if visit.param("do") == reschedule_form.ACTION and (mistake := reschedule_form.mistake(visit)):
+        return replace(_reschedule_question(visit, mistake), status=400)
     if visit.param("do") != queue_settings.ACTION or (found := queue_settings.warning(visit)) is None:
         return None
     jobs, text = found
@@ -134,7 +139,8 @@ def act(visit: Visit) -> str:
     do = visit.param("do")
     if do not in _DONE_MESSAGES:
         raise InvalidInputError(f"there is no action {do!r:.60}; there are: {', '.join(_DONE_MESSAGES)}")
-    names = (*FIELDS, *lane_settings.FIELDS, *queue_settings.FIELDS, *backfill_form.FIELDS, "job", "id", "signal")
+    form_fields = (*lane_settings.FIELDS, *queue_settings.FIELDS, *backfill_form.FIELDS, *reschedule_form.FIELDS)
+    names = (*FIELDS, *form_fields, "job", "id", "signal")
     given = [(name, value) for name in names for value in visit.values(name) if value]
     description = " ".join([do, *(f"{name}={cut(value)!r}" for name, value in given)])
     try:
@@ -153,10 +159,11 @@ def act(visit: Visit) -> str:
 
 def said(visit: Visit) -> Html:
     """Return the message that reports the last action. The URL can only select one of a fixed set of messages."""
-    done, count = _DONE_MESSAGES.get(visit.param("did")), visit.param("n")
-    if done is None or not count.isdecimal() or len(count) > 18:
+    did, count = visit.param("did"), visit.param("n")
+    if (done := _DONE_MESSAGES.get(did)) is None or not count.isdecimal() or len(count) > 18:
         return Html()
-    text = done.format(counted(int(count), "job")) if int(count) else "Nothing changed: it is gone, or done already."
+    why_not = "it is not delayed or retrying" if did == reschedule_form.ACTION else "it is gone, or done already"
+    text = done.format(counted(int(count), "job")) if int(count) else f"Nothing changed: {why_not}."
     return html('<p class="note said">{}</p>', text)
 
 
@@ -180,6 +187,8 @@ def _change(visit: Visit, do: str) -> int:
     if do == signal_form.ACTION:
         signal_form.send(visit)
         return 1
+    if do == reschedule_form.ACTION:
+        return int(mq.run(reschedule_form.change(visit)) is not None)
     if do == backfill_form.ACTION:
         return backfill_form.send(visit)
     queue = mq.queue_name(visit.param("queue"))
@@ -246,6 +255,11 @@ def _backfill_question(visit: Visit, mistake: InvalidInputError | None = None) -
 def _signal_question(visit: Visit, mistake: str | None = None) -> Page:
     title = f"Send the signal {short(visit.param('signal'))}"
     return _question(visit, title, signal_form.form(visit, mistake), "Send the signal", "Go back")
+
+
+def _reschedule_question(visit: Visit, mistake: str | None = None) -> Page:
+    title = f"Reschedule {short(visit.param('id'))}"
+    return _question(visit, title, reschedule_form.form(visit, mistake), "Reschedule it", "Keep its time")
 
 
 def _question(

@@ -18,10 +18,8 @@ _WRITTEN: Final = re.compile(
 _DAY_LAST: Final = re.compile(r"^(\d.*?) (?:on )?([a-z]+day|tomorrow)$")
 _PAST_FORMS: Final = "write a span such as 12h, or a time: 18:00, yesterday, 'monday 9:00', '2027-01-04 9:00'"
 _SPAN: Final = re.compile(r"(?:in |\+)\d.*|(?:\d+[smhdw])+")
-_FORMS: Final = (
-    "write it as 18:00, 'tomorrow 9:00', 'monday 9:00', '2027-01-04 9:00' or 2027-01-04T09:00+01:00, "
-    "and name its zone with --tz"
-)
+_FORMS: Final = "write it as 18:00, 'tomorrow 9:00', 'monday 9:00', '2027-01-04 9:00' or 2027-01-04T09:00+01:00"
+_FLAG_FORMS: Final = f"{_FORMS}, and name its zone with --tz"
 
 
 def is_span(text: str) -> bool:
@@ -37,11 +35,11 @@ def parse_instant(option: str, text: str, now: datetime, *, day_at: time = time.
     change skips or repeats.
     """
     given, words = f"{option} {text!r:.100}", " ".join(text.lower().split())
-    forms = _PAST_FORMS if past else _FORMS
+    forms = _PAST_FORMS if past else _FLAG_FORMS if option.startswith("--") else _FORMS
     if words == "now":
         return now.astimezone(UTC)
     if option == "--at" and _SPAN.fullmatch(words):
-        raise InvalidInputError(f"{given} is not a time but a span: for a delay use --after 5m, or {_FORMS}")
+        raise InvalidInputError(f"{given} is not a time but a span: for a delay use --after 5m, or {_FLAG_FORMS}")
     found = _WRITTEN.fullmatch(_DAY_LAST.sub(r"\2 \1", re.sub(r"\bnoon\b", "12:00", words)))
     if not words or found is None:
         raise InvalidInputError(f"{given} is not a time: {forms}")

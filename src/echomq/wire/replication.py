@@ -81,6 +81,7 @@ REPLICATED: Final = _REPEATED_BY_WORKERS | {
     "remove",
     "reprocess",
     "reschedule",
+    "reschedule_job",
     "lane_end_wait",
     "update_data",
     "cron_put",

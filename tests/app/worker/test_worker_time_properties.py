@@ -21,7 +21,7 @@ from echomq.protocol.keys import keys
 from support.frozen_clock import FrozenClock
 from support.invariants import check_queue_invariants
 from support.servers import Server, chosen, wait_until, wire_6
-from support.time_model import DAY, MAX_ATTEMPTS, TICK, Limits, Model, ModelJob
+from support.time_model import DAY, DURATIONS, MAX_ATTEMPTS, TICK, Limits, Model, ModelJob
 
 FIRST, LAST = map(int, os.environ.get("ECHOMQ_TEST_SEEDS", "1-6").split("-"))
 MINUTE_MS = 60_000
@@ -78,7 +78,7 @@ class Scenario:
     def __init__(self, mq: EchoMQ, clock: OnTestClock | OnServerClock, seed: int) -> None:
         self.mq, self.clock, self.chance = mq, clock, random.Random(seed)
         self.model = Model(self.chance, jobs_expire=clock.jobs_expire)
-        self.began = datetime.fromtimestamp(mq.run(discovery.clock()) / 1_000, UTC)
+        self.began = self.server_time()
         self.functions = {lane: self.define(lane, limits) for lane, limits in self.model.lanes.items()}
         self.handles: list[Job[None]] = []
         ceiling = self.model.queue.at_once
@@ -109,6 +109,20 @@ class Scenario:
         )
         return (function.after(minutes=job.delay) if job.delay else function).s(job.number)
 
+    def move_some(self) -> None:
+        """Reschedule some jobs in any state, by a datetime or a timedelta."""
+        for job in self.model.jobs:
+            if self.chance.random() < 0.3 and (moves := self.model.can_move(job)) is not None:
+                delay = self.chance.choice(DURATIONS)
+                span = timedelta(minutes=delay)
+                when = self.chance.choice([span, self.server_time() + span])
+                assert self.handles[job.number].reschedule(when) is moves, f"at minute {self.model.now}: {job}"
+                if moves:
+                    self.model.move(job, delay)
+
+    def server_time(self) -> datetime:
+        return datetime.fromtimestamp(self.mq.run(discovery.clock()) / 1_000, UTC)
+
     def work_after(self, minutes: int) -> None:
         self.model.now += minutes
         self.clock.advance(minutes)
@@ -128,6 +142,7 @@ class Scenario:
         for _ in range(6):
             self.handles += self.mq.enqueue_many([self.call(model.new_job()) for _ in range(chance.randint(0, 6))])
             self.work_after(chance.choice([0, 0, TICK, 6 * TICK, 50 * TICK]))
+            self.move_some()
         for _ in range(1_000):
             if not model.unfinished(model.now):
                 break

@@ -181,6 +181,24 @@ def test_promote_makes_a_scheduled_job_due_now(run_cli: Any, shop: Any) -> None:
     assert (result.code, "is pending: only a scheduled job" in result.err) == (1, True)
 
 
+def test_at_and_after_move_a_delayed_job(run_cli: Any, shop: Any) -> None:
+    job_id = shop.later()
+
+    def due_ms() -> int:
+        return int(shop.raw.execute("ZSCORE", shop.keys.schedule, job_id))
+
+    result = run_cli("job", job_id, "--at", "2040-01-04 9:00", "--tz", "Asia/Tokyo")
+    assert ("is due Wed 2040-01-04 09:00:00 JST" in result.out, due_ms()) == (True, 2_209_248_000_000)
+    before = shop.raw.now_ms()
+    moved = json.loads(run_cli("job", job_id, "--after", "2h", "--json").out)
+    assert before <= moved["run_at_ms"] - 7_200_000 <= shop.raw.now_ms()
+    for words in (("--at", "5m"), ("--at", "18:00", "--now"), ("--tz", "UTC"), ("--after", "1e99")):
+        assert (run_cli("job", job_id, *words).code, due_ms()) == (2, moved["run_at_ms"])
+    assert "it runs at once" in run_cli("job", job_id, "--at", "2020-01-01").err
+    result = run_cli("job", shop.put(), "--after", "0")
+    assert (result.code, "is pending: only a delayed or retrying job" in result.err) == (1, True)
+
+
 def test_a_job_is_removed_unless_a_worker_holds_it(run_cli: Any, shop: Any) -> None:
     gone = shop.lane("acme")
     assert run_cli("job", gone, "--remove").code == 0

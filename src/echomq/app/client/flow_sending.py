@@ -12,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from echomq.app.client.backend import Backend, Connected
+from echomq.app.client.dead_holder_warning import check_holders
 from echomq.app.client.planned import Planned
 from echomq.app.client.receipts import new_token
 from echomq.app.client.send_options import NO_OPTIONS
@@ -76,11 +77,14 @@ def flow_plan(backend: Backend, tops: Sequence[Planned], minted: str = "", link:
     while True:
         nodes = _Numbering(tops, minted, clock.now_ms() if expires else 0, link).nodes
         try:
-            return nodes, (yield from _add(tops[0], nodes))
+            admitted = yield from _add(tops[0], nodes)
         except StateError as error:
             refusal, taken = decode_refusal(error.reply)
             if refusal is not Refusal.FLOW_ID_TAKEN:
                 raise
+        else:
+            yield from check_holders([(tops[0].job, admitted)])
+            return nodes, admitted
         job, other_id = with_later_ids(tops[0].job, step), next(other_ids)
         if taken == nodes[0].id:  # otherwise the last job keeps a given id, which the caller may have passed on
             job, minted = replace(job, options=replace(job.options, id=job.options.id and other_id)), ""

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from echomq.app.client.backend import Connected
 from echomq.app.client.concurrent_sends import bulk_ranges
+from echomq.app.client.dead_holder_warning import check_holders
 from echomq.app.client.flow_sending import FlowSent, asend_flow, flow_plan, send_flow
 from echomq.app.client.planned import Planned, Send
 from echomq.app.client.send_options import NO_OPTIONS
@@ -49,6 +50,7 @@ _MAX_REPEATS: Final = 10
 """The limit on resends, in case the send itself makes the server or a proxy close the connection."""
 _ADMITTED: Final = Admission.ADMITTED
 _SCHEDULED: Final = Admission.SCHEDULED
+_DUPLICATE: Final = Admission.DUPLICATE
 
 Answer: TypeAlias = Admission | Admitted | EchoMQError
 
@@ -90,6 +92,8 @@ def send(mq: Connected, job: Send, payload: bytes, in_watch: bool = False) -> Ad
     if (mq.events or is_observed()) and (publication := announce_added(queue, admitted, events=mq.events)):
         with suppress(EchoMQError):  # the job is enqueued even if publishing fails
             conn.run(publication)
+    if options.own_id is not None and admitted.verdict is _DUPLICATE:
+        conn.run(check_holders([(job, admitted)]))
     return admitted
 
 
@@ -123,6 +127,8 @@ async def asend(mq: Connected, job: Send, payload: bytes, in_watch: bool = False
     if (mq.events or is_observed()) and (publication := announce_added(queue, admitted, events=mq.events)):
         with suppress(EchoMQError):
             await sends.flushed().submit(publication)
+    if options.own_id is not None and admitted.verdict is _DUPLICATE:
+        await run_plan(check_holders([(job, admitted)]), mq.arun, partial(_arun_many, mq))
     return admitted
 
 
@@ -180,7 +186,7 @@ class _Tries:
         if self._lost is not None:  # the resend found the job that the first try added
             return Admitted(_SCHEDULED if self._job.options.when.is_given else _ADMITTED, self.id)
         if self._job.options.id:
-            return Admitted(Admission.DUPLICATE, self.id)
+            return Admitted(_DUPLICATE, self.id)
         try:
             self.id = self._minted = next(self._other_ids)
         except EchoMQError as error:
@@ -288,6 +294,7 @@ class _Batch:
         The plan yields only lists of calls, whose errors come back as values, so it never raises.
         """
         tries: dict[int, _Tries] = {}
+        with_own_id: list[tuple[Send, Admitted]] = []
         while self._calls:
             replies = yield [call for _, call in self._calls]
             again: list[int] = []
@@ -300,10 +307,13 @@ class _Batch:
                     again.append(at)
                 else:
                     self._answers[at] = outcome
+                    if isinstance(outcome, Admitted) and self._sends[at].options.own_id is not None:
+                        with_own_id.append((self._sends[at], outcome))
             self._calls = []
             self._add_calls(again)
         if publications := self._announce():
             yield publications
+        yield from check_holders(with_own_id)
         yield from together(map(self._add_flow, self._flows))
         return self._sends, self._ids, self._answers
 

@@ -13,6 +13,7 @@ from types import TracebackType
 from typing import Any, Final, NoReturn, Self, TypeVar, cast
 
 from echomq.app.app import App, remotes_of
+from echomq.app.client.dead_holder_warning import warn_of_dead_holder
 from echomq.app.client.loop_thread import LoopThread
 from echomq.app.client.planned import Planned
 from echomq.app.client.send_options import SendOptions
@@ -356,6 +357,8 @@ class Eager(Trial):
         if holder := self._if_known(own) or self._throttled_by(queue, options):
             names = [read_payload(self.mq, data)[0] for data in (payload, self._jobs[holder].payload)]
             warn_of_sharer(names[0], names[1], options.for_server)
+            if options.own_id is not None and self._jobs[holder].ending.state is State.DEAD:
+                warn_of_dead_holder(queue, names[0], options.own_id, holder)
         return holder
 
     def _if_known(self, job_id: str | None) -> str | None:

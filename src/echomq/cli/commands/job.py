@@ -1,4 +1,4 @@
-"""`echomq job`: show one job, or retry, promote, cancel or remove it."""
+"""`echomq job`: show one job, or retry, promote, reschedule, cancel or remove it."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from echomq.cli import chosen_app
+from echomq.cli.schedule_flags import zone_of
 from echomq.cli.shared import (
     Fence,
     Json,
@@ -21,9 +22,12 @@ from echomq.cli.shared import (
     known_queues,
     queue_name,
     report,
+    seconds,
 )
 from echomq.identity.errors import IdError, InvalidInputError
+from echomq.identity.instants import parse_instant
 from echomq.identity.text import counted, is_printable
+from echomq.identity.times import utc_datetime
 from echomq.protocol.limits import MAX_OWN_ID, listed
 
 if TYPE_CHECKING:
@@ -57,6 +61,16 @@ def job(
     ] = None,
     retry: Annotated[bool, typer.Option("--retry", help="Retry a dead job, and the dead jobs of its flow.")] = False,
     promote: Annotated[bool, typer.Option("--now", "--promote", help="Run a scheduled job now.")] = False,
+    at: Annotated[
+        str | None, typer.Option("--at", metavar="TIME", help="Move a delayed or retrying job to this time.")
+    ] = None,
+    after: Annotated[
+        float | None,
+        typer.Option("--after", "--in", metavar="SPAN", parser=seconds(0), help="Move it to this long from now."),
+    ] = None,
+    tz: Annotated[
+        str | None, typer.Option("--tz", metavar="ZONE", help="The zone of --at. Default: the app's, else UTC.")
+    ] = None,
     remove: Annotated[
         bool,
         typer.Option("--remove", help="Delete the job; refused once a worker has been running it for 0.35 s."),
@@ -80,6 +94,8 @@ def job(
     Shows the job's state, timeline, log and flow. --cancel makes a waiting job dead at once. An active job gets a
     cancel request, and stops when its code checks `cancelled` on the job context.
 
+    --at and --after take a TIME and a SPAN as `echomq send` does. A later time postpones the job's expiry by as much.
+
     Exit codes: 0 success; 1 the job is in the wrong state, or server unreachable; 2 invalid arguments or no such job.
 
     \b
@@ -89,6 +105,7 @@ def job(
       echomq job JOB0NgWEfAEJfs --queue mail --payload --json
       echomq job JOB0NgWEfAEJfs --retry
       echomq job JOB0NgWEfAEJfs --now
+      echomq job order-17 --at "tomorrow 9:00" --tz Europe/Berlin
       echomq job JOB0NgWEfAEJfs --cancel --reason "wrong address"
       echomq job JOB0NgWEfAEJfs --remove
     """
@@ -100,9 +117,10 @@ def job(
     from echomq.protocol.views.job_details import details
     from echomq.protocol.views.memo_view import recorded
 
-    action = chosen_action(
-        {"--retry": retry, "--now": promote, "--remove": remove, "--cancel": cancel, "--send-again": send_again}
-    )
+    flags = {"--retry": retry, "--now": promote, "--remove": remove, "--cancel": cancel, "--send-again": send_again}
+    action = chosen_action({**flags, "--at": at, "--after": after})
+    if tz is not None and action not in ("--at", "--after"):
+        raise InvalidInputError("--tz is the zone of a job's new time: give --at or --after, too")
     if reason is not None and action != "--cancel":
         raise InvalidInputError("--reason says why a job is cancelled: give --cancel, too")
     if not (0 < len(job_id) <= MAX_OWN_ID and is_printable(job_id)):
@@ -119,6 +137,9 @@ def job(
                 "copy": copy,
             }
             report(about, f"job {job_id} of queue {where} is sent again as {copy}", json=json)
+            return
+        if action in ("--at", "--after"):
+            _reschedule(conn, where, job_id, at=at, after=after, tz=tz, json=json)
             return
         if action:
             outcome, sentence = _cancel(conn, where, job_id, reason) if cancel else _act(conn, where, job_id, action)
@@ -194,6 +215,44 @@ def _act(conn: Connector, queue: str, job_id: str, flag: str) -> tuple[dict[str,
     more = f"; that took along {counted(along, 'more dead job')} of its flow" if along else ""
     about: dict[str, object] = {"outcome": outcome, "taken_along": along} if flag == "--retry" else {"outcome": outcome}
     return about, f"job {job_id} {sentence.format(queue=queue)}{more}"
+
+
+def _reschedule(
+    conn: Connector, queue: str, job_id: str, *, at: str | None, after: float | None, tz: str | None, json: bool
+) -> None:
+    """Move the job to the time `at`, or else to `after` seconds from now, and report its new time."""
+    from echomq.app.times import instant_ms, wait_ms
+    from echomq.cli import output
+    from echomq.cli.schedule_report import run_text
+    from echomq.protocol import discovery
+    from echomq.protocol.verbs.jobs import reschedule_job
+
+    zone = zone_of(None, tz, chosen_app.zone())
+    now = utc_datetime(conn.run(discovery.clock(queue))).astimezone(zone)
+    asked = None if at is None else parse_instant("--at", at, now)
+    due = {"delay_ms": wait_ms("--after", after)} if asked is None else {"at_ms": instant_ms("--at", asked)}
+    if (due_ms := conn.run(reschedule_job(queue, job_id, **due))) is None:
+        raise _why_not_rescheduled(conn, queue, job_id)
+    report(
+        {"id": job_id, "queue": queue, "action": "reschedule", "outcome": "rescheduled", "run_at_ms": due_ms},
+        f"job {job_id} of queue {queue} is due {run_text(utc_datetime(due_ms), zone, now)}",
+        json=json,
+    )
+    if asked is not None and asked < now:
+        output.warn(f"it runs at once: --at was {run_text(asked, zone, now)}")
+
+
+def _why_not_rescheduled(conn: Connector, queue: str, job_id: str) -> Exception:
+    from echomq.protocol.replies import State
+    from echomq.protocol.views.job_details import details
+
+    found = conn.run(details(queue, job_id, logs=1, children=1)).job
+    if found.state in (State.ABSENT, State.COMPLETED):
+        return _not_found(queue, job_id)
+    status = f"is {found.state.value}"
+    if found.state is State.SCHEDULED:
+        status = f"follows job {found.behind}, which has the same key" if found.behind else "sleeps or waits"
+    return NotNowError(f"job {job_id} of queue {queue} {status}: only a delayed or retrying job can be rescheduled")
 
 
 def _send_again(conn: Connector, queue: str, job_id: str) -> str:

@@ -79,6 +79,17 @@ def _reschedule(scene: ScenarioQueue) -> None:
     scene.expect_refused(jobs.reschedule(scene.queue, pending, at_ms=5), "EMQSTATE reschedule not scheduled")
 
 
+@scenario("reschedule_job", "A later time postpones a delayed job's expiry, and a job that is not delayed stays.")
+def _reschedule_job(scene: ScenarioQueue) -> None:
+    job_id, due = scene.mint(), scene.now_ms() + FAR_MS
+    scene.run(jobs.enqueue_at(scene.queue, job_id, b'{"expires_ms":%d}' % (due + 5), at_ms=due))
+    for moved in (due + 100, due - 100):
+        scene.expect("the reply", scene.run(jobs.reschedule_job(scene.queue, job_id, at_ms=moved)), moved)
+        scene.expect("the score", scene.score("schedule", job_id), moved)
+        scene.expect("the payload", scene.row(job_id)["payload"], b'{"expires_ms":%d}' % (due + 105))
+    scene.expect("a pending job", scene.run(jobs.reschedule_job(scene.queue, scene.job(), at_ms=due)), None)
+
+
 @scenario(
     "delay",
     "Delay ends the lease, counts no failure and reopens a full lane; a stale token or inactive job is refused.",

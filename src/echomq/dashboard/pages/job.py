@@ -133,6 +133,8 @@ def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
         yield page_parts.job_button(visit, "Check its hours again", "act", "promote", job)
     elif (job.state is State.SCHEDULED or job.due) and (text := _RUN_NOW.get(kind)):
         yield page_parts.job_button(visit, text, "ask" if seen.job.waits else "act", "promote", job)
+    if job.state is State.SCHEDULED and not (seen.job.waits or seen.job.behind):
+        yield page_parts.button(visit, "Reschedule", job.name, "ask", "reschedule", queue=job.queue, id=job.id)
     if job.state not in (State.DEAD, State.COMPLETED):
         yield page_parts.job_button(visit, "Cancel", "ask", "cancel", job)
     if job.state not in (State.ACTIVE, State.COMPLETED):

@@ -86,6 +86,7 @@ _ENQUEUE = script("enqueue")
 _ENQUEUE_MANY = script("enqueue_many")
 _SCHEDULE = script("schedule")
 _RESCHEDULE = script("reschedule")
+_RESCHEDULE_JOB = script("reschedule_job")
 _CLAIM = script("claim")
 _COMPLETE = script("complete")
 _COMPLETE_MANY = script("complete_many")
@@ -176,6 +177,24 @@ def reschedule(queue: str, job_id: str, *, at_ms: int | None = None, delay_ms: i
         (job_id, *moment(at_ms, delay_ms)),
         _rescheduling,
         _RESCHEDULE,
+        subject=job_id,
+    )
+
+
+def reschedule_job(
+    queue: str, job_id: str, *, at_ms: int | None = None, delay_ms: int | None = None
+) -> Call[int | None]:
+    """Like `reschedule`, but only for a delayed or retrying job, whose expiry is postponed with it.
+
+    Return the new due time, or None for any other job.
+    """
+    k = keys(queue)
+    return Call(
+        "reschedule job",
+        (k.job(check_job(job_id)), k.schedule),
+        (job_id, *moment(at_ms, delay_ms)),
+        lambda reply: as_int(reply) or None,
+        _RESCHEDULE_JOB,
         subject=job_id,
     )
 

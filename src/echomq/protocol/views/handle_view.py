@@ -56,6 +56,16 @@ def _payload(reply: Reply) -> bytes:
     return as_bytes(reply or b"")
 
 
+def is_dead_or_cancelled(queue: str, job_id: str) -> Call[bool]:
+    """Whether the job is dead, or is still running but has been asked to stop."""
+
+    def decode(reply: Reply) -> bool:
+        stored_state, cancel_reason = as_list(reply)
+        return stored_state == b"dead" or cancel_reason is not None
+
+    return Call("survey job", (keys(queue).job(job_id),), ("state", "cancel"), decode, command="HMGET", subject=job_id)
+
+
 def sleeps_or_receives(queue: str, job_id: str) -> Call[bool]:
     """Whether the job is in a `sleep` or `receive` wait, which ends if the job is promoted (protocol §15)."""
 

@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
 -- reschedule: change the due time of a scheduled job (protocol §5). Native version: EMQ.RESCHEDULE.
--- For an active job, see delay.lua.
+-- For an active job, see delay.lua. To postpone the job's expiry too, see reschedule_job.lua.
 -- KEYS[1] -> row   KEYS[2] -> schedule
 -- ARGV[1] -> id    ARGV[2] -> in | at   ARGV[3] -> ms
 -- returns 1; -1 no row; EMQSTATE reschedule not scheduled; ERR arity, ERR mode, ERR due, EMQKIND

@@ -1,0 +1,36 @@
+"""Moving a job from its page."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from echomq import EchoMQ
+from support.pages import show
+from support.waiting_shop import orders
+
+
+@pytest.fixture
+def mq(server, queue):
+    with EchoMQ(server.url, default_queue=queue, tz="Asia/Tokyo") as mq:
+        yield mq
+
+
+def test_job_is_moved_to_a_time_in_the_apps_zone_or_by_a_span(mq):
+    job = mq.job(name="remind")(lambda: None).after(hours=1).enqueue()
+    form = show(mq, f"job?id={job.id}").press("Reschedule")
+    wrong = form.press("Reschedule it", when=["<i>soon</i>"])
+    assert (wrong.status, "Nothing was changed" in wrong.text, "i" in wrong.names) == (400, True, False)
+    assert "--tz" not in wrong.text
+    assert "is rescheduled" in wrong.press("Reschedule it", when=["2040-01-04 9:00"]).text
+    assert job.info().due == datetime(2040, 1, 4, tzinfo=UTC)
+    form.press("Reschedule it", when=["in 2d"])
+    assert abs(job.info().due - datetime.now(UTC) - timedelta(days=2)) < timedelta(hours=1)
+    job.cancel()
+    assert "Nothing changed: it is not delayed" in form.press("Reschedule it", when=["2h"]).text
+
+
+def test_job_in_a_wait_has_no_button(mq):
+    for job in orders(mq, "signal", "sleep"):
+        assert "Reschedule" not in show(mq, f"job?id={job.id}").text
