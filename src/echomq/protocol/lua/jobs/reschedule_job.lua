@@ -24,26 +24,26 @@ local function due_at(payload, due)
   return members .. ',"at_ms":' .. due .. ending
 end
 
-local id = ARGV[1]
+local id, schedule = ARGV[1], base .. 'schedule'
 local asked, refused = parse_due('reschedule job', ARGV[2], ARGV[3])
 if not asked then return refused end
 local row = read_row(id, 'waits', 'behind', 'follower', 'attempts', 'stalled')
-if not row or row[1] or row[2] or not redis.call('ZSCORE', KEYS[2], id) then return 0 end
+if not row or row[1] or row[2] or not redis.call('ZSCORE', schedule, id) then return 0 end
 -- A follower passes its arguments and its due time to this job once. Let that happen now, or it would undo the move.
 if row[3] then hold_follower(row[3]) end
 
 local due = string.format('%.0f', math.max(asked, now))
-local stored = redis.call('HGET', KEYS[1], 'payload') or ''
-local expiry, postponed_by = expiry_of(stored), asked - redis.call('ZSCORE', KEYS[2], id)
+local stored = redis.call('HGET', row_of(id), 'payload') or ''
+local expiry, postponed_by = expiry_of(stored), asked - redis.call('ZSCORE', schedule, id)
 local payload = expiry and expiring_at(stored, expiry + postponed_by) or stored
 -- After the first claim the envelope's due time is not used, and changing it would void the job's memo (protocol §15).
 if row[4] == '0' then payload = due_at(payload, due) end
-if payload ~= stored then redis.call('HSET', KEYS[1], 'payload', payload) end
-redis.call('ZADD', KEYS[2], due, id)
-redis.call('HSET', KEYS[1], 'due_ms', due)
-redis.call('HDEL', KEYS[1], 'hours')
+if payload ~= stored then redis.call('HSET', row_of(id), 'payload', payload) end
+redis.call('ZADD', schedule, 'XX', due, id)
+redis.call('HSET', row_of(id), 'due_ms', due)
+redis.call('HDEL', row_of(id), 'hours')
 -- The worker that delayed a stalled job ends that delay early unless the token has changed (protocol §12.5).
-if row[5] then best_effort('HINCRBY', KEYS[1], 'attempts', 1) end
+if row[5] then best_effort('HINCRBY', row_of(id), 'attempts', 1) end
 if best_effort('ZSCORE', base .. 'metrics:failing', id) then record_failing(id, tonumber(due)) end
-wake_if_first(KEYS[2], id)
+wake_if_first(schedule, id)
 return tonumber(due)
