@@ -75,8 +75,8 @@ DO_NOT_WAIT = {
     "only shown to people": "add_log history_add record_run_info update_progress",
     "acts on a whole queue or lane, which must work while a replica is away": """audit_lane_counts audit_lane_names
         audit_ring_missing audit_ring_surplus drain lane_drain lane_limit lane_pause lane_pause_for lane_reassign
-        lane_resume lane_set_rate lane_weight make_due_for_tests obliterate obliterate_rest purge_dead resume_queue
-        settings""",
+        lane_resume lane_set_rate lane_weight make_due_for_tests obliterate obliterate_rest purge_dead purge_own_ids
+        purge_results resume_queue settings""",
 }
 
 

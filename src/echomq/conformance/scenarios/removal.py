@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from echomq.conformance.scenario import scenario
-from echomq.conformance.scenario_queue import ScenarioQueue
+from echomq.conformance.scenario_queue import FAR_MS, ScenarioQueue
 from echomq.conformance.scenarios.flows import add_family
 from echomq.conformance.scenarios.operator import dead_job
-from echomq.protocol.verbs import admin, admission, jobs, lanes, repeat, workers
+from echomq.protocol.verbs import admin, admission, jobs, lanes, repeat, result_purge, workers
 
 
 @scenario("remove_job", "Removal works in any state and frees the deduplication key; a locked job is refused.")
@@ -25,6 +25,29 @@ def _remove_job(scene: ScenarioQueue) -> None:
         scene.expect("its places", scene.places(job_id), [])
     scene.expect("the ring", scene.ring(), [])
     scene.expect("without a row", scene.run(admin.remove_job(scene.queue, dead)), False)
+
+
+@scenario("purge_results", "Purging a result frees its own id, and leaves the copy that a waiting parent has.")
+def _purge_results(scene: ScenarioQueue) -> None:
+    def complete_next() -> str:
+        job = scene.claim()
+        scene.run(jobs.complete(scene.queue, job.id, job.token, result=b"r", result_ttl_ms=FAR_MS))
+        return job.id
+
+    scene.run(admission.admit(scene.queue, scene.mint(), b"p", own_id="done"))
+    done = complete_next()
+    parent, (child,) = add_family(scene)
+    complete_next()
+    scene.run(admission.admit(scene.queue, scene.mint(), b"p", own_id="live", delay_ms=FAR_MS))
+    copy = ("HGET", scene.row_key(parent, ":processed"), child)
+    scene.expect("purged", scene.run(result_purge.purge_results(scene.queue, [done, child, parent])), 2)
+    scene.expect("the results", scene.raw("EXISTS", *(scene.row_key(i, ":result") for i in (done, child))), 0)
+    scene.expect("the waiting parent's copy", scene.raw(*copy), b"r")
+    scene.run(result_purge.purge_own_ids(scene.queue, ["done", "live"]))
+    scene.expect("the own ids", [scene.raw("EXISTS", scene.key(f"id:{text}")) for text in ("done", "live")], [0, 1])
+    complete_next()
+    scene.run(result_purge.purge_results(scene.queue, [parent]))
+    scene.expect("the purged parent's copy", scene.raw(*copy), b"!expired")
 
 
 @scenario("dedup_release", "Removal leaves a deduplication key that names another job.")
