@@ -60,6 +60,17 @@ groups:
         annotations:
           summary: The server of the exporter {{ $labels.instance }} is at maxmemory, and takes no new job.
 
+      # The gauge exists only if the server has a `maxmemory`.
+      - alert: EchoMQMemoryHigh
+        expr: echomq_memory_used_ratio > 0.8
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The server of the exporter {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its maxmemory.
+            `echomq memory` shows whether results or jobs fill it.
+
       - alert: EchoMQNoWorker
         expr: max without (problem) (echomq_problem{problem="no_worker"})
         for: 2m

@@ -74,6 +74,23 @@ tests:
             exp_annotations:
               summary: The server of the exporter unused is at maxmemory, and takes no new job.
 
+  - name: memory that fills up, that stays below the limit, and that peaks briefly
+    interval: 1m
+    input_series:
+      - { series: 'echomq_memory_used_ratio{instance="filling"}', values: "0.7 0.75 0.85 0.9" }
+      - { series: 'echomq_memory_used_ratio{instance="steady"}', values: "0.79x3" }
+      - { series: 'echomq_memory_used_ratio{instance="peak"}', values: "0.5 0.9 0.5 0.9" }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: EchoMQMemoryHigh }
+      - eval_time: 3m
+        alertname: EchoMQMemoryHigh
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: filling }
+            exp_annotations:
+              summary: >-
+                The server of the exporter filling uses 90% of its maxmemory.
+                `echomq memory` shows whether results or jobs fill it.
+
   - name: other problems, on the first of two servers
     interval: 1m
     input_series:

@@ -160,7 +160,8 @@ def filled_in(query: str) -> str:
 
 @pytest.mark.extra
 @pytest.mark.deadline(120)
-def test_every_grafana_query_returns_data(server: Server, queue: str, tmp_path: Path) -> None:
+def test_every_grafana_query_returns_data(start_server: Callable[..., Server], queue: str, tmp_path: Path) -> None:
+    server = start_server(options=["--maxmemory", "1gb"])
     command = ("-m", "echomq.cli", "prometheus", "--port", "0")
     with (
         EchoMQ(server.url, default_queue=ODD_QUEUE, queues=[queue, f"{queue}-blocked"]) as mq,

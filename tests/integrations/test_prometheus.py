@@ -47,6 +47,19 @@ def scraper(mq: EchoMQ) -> Callable[[], dict[tuple[str, ...], float]]:
     return scrape
 
 
+def test_memory_gauge_passes_the_alert_threshold_while_sends_still_work(start_server: Callable[..., Server]) -> None:
+    server = start_server()
+    with server.client() as client, EchoMQ(server.url) as mq:
+        work, scrape = mq.job(name="work")(lambda text: None), scraper(mq)
+        assert ("memory_used_ratio",) not in scrape()
+        client.execute("CONFIG", "SET", "maxmemory", "10mb")
+        assert scrape()["memory_used_ratio",] < 0.5
+        while (found := scrape())["memory_used_ratio",] <= 0.8:
+            work.enqueue("x" * 300_000)
+        assert ("problem", "default", "server_full") not in found
+        assert work.enqueue("x").state() == "pending"
+
+
 def test_a_scrape_has_every_metric(server: Server, queue: str) -> None:
     with EchoMQ(server.url, default_queue=queue) as mq:
         work = mq.job(name="work")(lambda: None)

@@ -12,7 +12,7 @@ from echomq.app.inspect.health import QueueProblem, problems
 from echomq.app.inspect.overview import QueueOverview
 from echomq.app.inspect.queue_names import all_queues
 from echomq.app.inspect.queues import explained, overviews
-from echomq.app.inspect.server_memory import any_is_full
+from echomq.app.inspect.server_memory import MemoryUse, any_is_full, memory_by_primary
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.integrations.extras import needs
 from echomq.protocol.call import Plan
@@ -83,20 +83,21 @@ class Collector(registry.Collector):
 
     def describe(self) -> Iterable[Metric]:
         """Return the metric families without values. This does not contact the server."""
-        return [_up(None), _problems({}), *_by_queue(()), *_by_name(())]
+        return [_up(None), _memory({}), _problems({}), *_by_queue(()), *_by_name(())]
 
     def collect(self) -> Iterable[Metric]:
         """Read the metrics from the server. If that fails, return only `echomq_up 0`."""
         try:
             with self._connector() as conn:
                 queues, found, names = conn.run(self._read())
+                memory = conn.run(memory_by_primary())
         except EchoMQError as error:
             if not self._is_down:
                 log.warning("echomq_up is 0 until the server can be read: %s", error)
             self._is_down = True
             return [_up(0)]
         self._is_down = False
-        return [_up(1), _problems(found), *_by_queue(queues), *_by_name(names)]
+        return [_up(1), _memory(memory), _problems(found), *_by_queue(queues), *_by_name(names)]
 
     def _connector(self) -> Connector:
         backend = self._mq.backend
@@ -147,6 +148,15 @@ def _running_totals(queue: str) -> Plan[list[NameTotals]]:
 
 def _up(value: int | None) -> Metric:
     return GaugeMetricFamily("echomq_up", "1 if the server could be read.", value)
+
+
+def _memory(by_primary: Mapping[str, MemoryUse]) -> Metric:
+    meaning = "The share of maxmemory in use. Sends fail at 1."
+    family = GaugeMetricFamily("echomq_memory_used_ratio", meaning, labels=["primary"])
+    for address, (used_bytes, max_bytes) in by_primary.items():
+        if max_bytes:
+            family.add_metric([address], used_bytes / max_bytes)
+    return family
 
 
 def _problems(found: Problems) -> Metric:
