@@ -26,7 +26,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "send": (f"{__name__}:APP", "work"),
     **dict.fromkeys(("queues", "running", "failures", "history", "stats", "health"), ("--url", NOWHERE)),
     **dict.fromkeys(("jobs", "dead", "lanes", "schedules", "workers", "audit", "pause"), ("q", "--url", NOWHERE)),
-    **dict.fromkeys(("resume", "set"), ("q", "--url", NOWHERE)),
+    **dict.fromkeys(("resume", "set", "memory"), ("q", "--url", NOWHERE)),
     **dict.fromkeys(("drain", "obliterate"), ("q", "--yes", "--url", NOWHERE)),
 }
 

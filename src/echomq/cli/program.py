@@ -32,6 +32,7 @@ _GROUPS: Final = {
         "waits": "waits.waits",
         "history": "history.history",
         "workers": "workers.workers",
+        "memory": "memory.memory",
         "health": "health.health",
     },
     "Look and act": {

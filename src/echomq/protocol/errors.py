@@ -321,7 +321,10 @@ def from_reply(text: str, *, verb: str, subject: str = "", token: str = "") -> S
     if refusal is Refusal.NATIVE_DENIED:
         advice = f"give the user +{named} (ACL SETUSER), or connect with wire='auto' or wire=4"
     if kind is ServerFullError:
-        advice = "the server is at maxmemory: let workers drain, or give it more memory"
+        advice = (
+            "the server is at maxmemory: give it more memory, "
+            "or delete the results, dead jobs or waiting jobs that fill it (see echomq memory)"
+        )
     tail = f"; {advice}" if advice else ""
     return kind(f"{where}{token_note}: {text}{tail}", reply=text)
 

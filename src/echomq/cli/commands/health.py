@@ -27,6 +27,8 @@ NOT_LOADED: Final = 6
 _CODES: Final = {"no_worker": UNSERVED, "workers_stuck": UNSERVED, "late": LATE, "lapsed": LATE, "server_full": FULL}
 """The exit code for each `QueueProblem` that can be detected from a queue's counts."""
 
+_FULL_ADVICE: Final = "echomq memory shows whether results, dead jobs or waiting jobs fill it"
+
 
 def health(
     queues: Annotated[
@@ -171,7 +173,7 @@ def _verdict(overview: QueueOverview, late_ms: int) -> Verdict:
     found = problems(overview, late_ms=late_ms)
     notes = (
         _how_served(overview, found[0] if found else None),
-        SERVER_FULL if QueueProblem.SERVER_FULL in found else None,
+        f"{SERVER_FULL}; {_FULL_ADVICE}" if QueueProblem.SERVER_FULL in found else None,
         failing_note(overview) if overview.failing.jobs else None,
         overview.dead_warning,
         copy_warning(overview.queue) if overview.seen.is_incomplete_copy else None,

@@ -92,8 +92,11 @@ def _stuck(queue: QueueInfo) -> bool:
 
 
 def _full_note(visit: Visit) -> Html:
-    text = "It is at maxmemory, so it takes no new job and schedules cannot fire. Delete jobs, or give it more memory."
-    return page_parts.note("The server is full.", text, link(visit.url("server"), "See its memory"))
+    text = (
+        "It is at maxmemory, so it takes no new job and schedules cannot fire. "
+        "Delete results or jobs, or give it more memory."
+    )
+    return page_parts.note("The server is full.", text, link(visit.url("server"), "See what fills it"))
 
 
 def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:

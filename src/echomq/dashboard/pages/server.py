@@ -10,7 +10,7 @@ from echomq.app.inspect.server_memory import says_full
 from echomq.dashboard import charts, page_parts
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.pages import server_timing
+from echomq.dashboard.pages import server_queues, server_timing
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import primaries_by_address
 from echomq.protocol.composition import one, or_refusal, together
@@ -32,12 +32,13 @@ _Reading: TypeAlias = tuple[str, dict[str, str], dict[Reply, Reply] | None]
 def page(visit: Visit) -> Page:
     readings = visit.read("server", _read)
     if len(readings) == 1:
-        return Page("Server", _report(visit, "The server", *readings.values()))
+        return Page("Server", _report(visit, "The server", *readings.values()) + server_queues.section(visit))
     sections = (
         html("<section><h2>{}</h2>{}</section>", address, _report(visit, address, reading))
         for address, reading in readings.items()
     )
-    return Page("Server", html('<p class="lead">A cluster of {} primaries.</p>{}', len(readings), join(sections)))
+    lead = html('<p class="lead">A cluster of {} primaries.</p>', len(readings))
+    return Page("Server", lead + join(sections) + server_queues.section(visit))
 
 
 def _report(visit: Visit, name: str, reading: _Reading) -> Html:
@@ -51,7 +52,8 @@ def _report(visit: Visit, name: str, reading: _Reading) -> Html:
     if "err" in (info.get("aof_last_write_status"), info.get("rdb_last_bgsave_status")):
         notes.insert(0, page_parts.note("The server's last write to its disk failed.", "Its log says why."))
     if says_full(info):
-        notes.insert(0, page_parts.note("The server is full.", "It takes no new job. Delete jobs, or raise maxmemory."))
+        advice = "It takes no new job. Delete the results or jobs that fill it, or raise maxmemory."
+        notes.insert(0, page_parts.note("The server is full.", advice, page_parts.link("#memory", "See what fills it")))
     lead = join(notes) or html('<p class="lead">No setting was found that would lose jobs.</p>')
     rows = {row[0]: row for row in (*_facts(visit, info), *server_timing.facts(visit, home)) if row[1]}
     return lead + page_parts.table(name, {"What": "name", "Now": "", "What it means": "m soft"}, rows)
@@ -61,8 +63,8 @@ def _advice(setting: str, config: dict[Reply, Reply] | None) -> Html:
     caution = page_parts.sentence(APPENDONLY_CAUTION) if setting == "appendonly yes" else None
     if config is None:
         instead = page_parts.sentence(INSTEAD_OF_APPENDONLY) if setting == "appendonly yes" else None
-        return html("Set <code>{}</code> {}. {} {}", setting, WITHOUT_CONFIG, caution, instead)
-    return html("<code>CONFIG SET {}</code>, {}. {}", setting, THEN_REWRITE, caution)
+        return html("<span>Set <code>{}</code> {}. {} {}</span>", setting, WITHOUT_CONFIG, caution, instead)
+    return html("<span><code>CONFIG SET {}</code>, {}. {}</span>", setting, THEN_REWRITE, caution)
 
 
 def _read() -> Plan[dict[str, _Reading]]:
