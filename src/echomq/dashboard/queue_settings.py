@@ -30,7 +30,7 @@ class _Limit(NamedTuple):
 _LIMITS: Final = {
     "ceiling": _Limit("Ceiling", "At most so many jobs run at once, over all workers.", "Jobs at once"),
     "rate": _Limit("Rate", "At most so many jobs start in a period, over all workers.", "Rate, as in 10/s or 100/1m"),
-    "keep_dead": _Limit("Keep dead", "Workers delete the oldest dead jobs beyond this number.", "Dead jobs to keep"),
+    "keep_dead": _Limit("Keep dead", "Workers delete the earliest deaths beyond this number.", "Dead jobs to keep"),
     "keep_dead_for": _Limit("Keep dead for", "Workers delete jobs that died longer ago.", "How long, as in 12h or 7d"),
     "keep_completed": _Limit(
         "Keep completed", "Of completed jobs beyond this number, only the results stay.", "Completed jobs to list"

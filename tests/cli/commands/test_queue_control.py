@@ -141,7 +141,8 @@ def test_one_invalid_setting_exits_2_and_applies_no_settings(
         (("--keep-dead", "2"), 1),
         (("--keep-dead-for", "0s"), 3),
         (("--keep-dead-for", "1h"), 1),
-        (("--keep-dead", "2", "--keep-dead-for", "1h"), 2),
+        (("--keep-dead", "2", "--keep-dead-for", "1h"), 1),
+        (("--keep-dead", "1", "--keep-dead-for", "1h"), 2),
     ],
 )
 def test_setting_that_deletes_dead_jobs_prompts_with_their_count(

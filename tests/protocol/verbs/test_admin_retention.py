@@ -63,6 +63,31 @@ def test_dead_max_keeps_the_newest_dead_jobs(scene: Scene, most: int, left: int)
     assert dead_ids(scene) == ids[7 - left :]
 
 
+def test_dead_max_purges_jobs_without_died_ms_and_then_the_earliest_deaths(scene: Scene) -> None:
+    ids = make_dead(scene, 4)
+    died(scene, ids[1], HOUR)
+    died(scene, ids[2], 2 * HOUR)
+    scene.execute("HDEL", scene.keys.job(ids[3]), "died_ms")
+    for left in (3, 2, 1):
+        keep(scene, left, None)
+        assert apply(scene) == 1
+        assert dead_ids(scene) == ids[:left]
+
+
+def test_chosen_jobs_are_spared_if_they_were_retried_or_the_limit_was_raised(scene: Scene) -> None:
+    ids = make_dead(scene, 6)
+    keep(scene, 1, None)
+    *_, chosen = scene.run(admin.retention_step(scene.queue, after="", budget=1))
+    assert chosen == [job_id.encode() for job_id in ids[1:5]]
+    scene.run(admin.reprocess_job(scene.queue, ids[1]))
+    keep(scene, 2, None)
+    while chosen:
+        *_, chosen = scene.run(admin.retention_step(scene.queue, after="", budget=1, chosen=chosen))
+    apply(scene)
+    assert dead_ids(scene) == ids[4:]
+    assert scene.run(metrics.state(scene.queue, ids[1])) is State.PENDING
+
+
 @pytest.mark.parametrize("budget", [1, 2, 3, 100])
 def test_dead_age_ms_purges_by_time_of_death_regardless_of_id(scene: Scene, budget: int) -> None:
     ids = make_dead(scene, 9)
@@ -77,8 +102,8 @@ def test_dead_max_and_dead_age_ms_apply_together(scene: Scene) -> None:
     ids = make_dead(scene, 10)
     died(scene, ids[9], 2 * HOUR)
     keep(scene, 5, HOUR)
-    assert apply(scene, 3) == 6
-    assert dead_ids(scene) == ids[5:9]
+    assert apply(scene, 3) == 5
+    assert dead_ids(scene) == ids[4:9]
 
 
 def test_retain_verb_purges_no_more_jobs_per_call_than_its_budget(scene: Scene) -> None:

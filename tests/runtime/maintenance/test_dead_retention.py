@@ -43,6 +43,18 @@ async def test_consumer_purges_dead_jobs_in_batches_until_within_retention(scene
     assert [each.decode() for each in scene.raw.execute("ZRANGE", scene.key("dead"), 0, -1)] == young
 
 
+async def test_jobs_that_were_sent_first_but_died_last_outlast_a_large_surplus(scene: ConsumerScene) -> None:
+    late = bury(scene, 40, died_ms=2)
+    bury(scene, 1_400)
+    await keep(scene, len(late), None)
+    async with aconnect(scene.server.url) as conn:
+        scene.raw.execute("CONFIG", "RESETSTAT")
+        assert await Retention(scene.queue).apply(conn) == 1_400
+    reads = scene.raw.execute("INFO", "commandstats").split(b"cmdstat_hmget:calls=")[1].split(b",")[0]
+    assert int(reads) < 10 * 1_400, "the times of death are not read again for each step"
+    assert [each.decode() for each in scene.raw.execute("ZRANGE", scene.key("dead"), 0, -1)] == late
+
+
 async def test_pump_purges_dead_jobs_beyond_retention(scene: ConsumerScene) -> None:
     bury(scene, 10)
     await keep(scene, 3, None)

@@ -278,7 +278,8 @@ class AdminModel(FlowModel):
         purged, last = 0, ""
         if self.dead_max is not None:
             over = max(min(len(self.dead) - self.dead_max, budget), 0)
-            purged += self.purge(sorted(self.dead)[:over])
+            died_ms = {job_id: died.low if (died := self.rows[job_id].died) else 0 for job_id in sorted(self.dead)}
+            purged += self.purge(sorted(died_ms, key=died_ms.__getitem__)[:over])
         if self.dead_age_ms is not None:
             looked = sorted(job_id for job_id in self.dead if job_id > after)[:budget]
             for job_id in looked:

@@ -24,7 +24,7 @@ class QueueSettingsDict(TypedDict, total=False):
     rate: str | float | None
     """The most job starts in a period, as in "10/s" or "100/1m"."""
     keep_dead: float | Literal["none"] | None
-    """How many dead jobs are kept. Workers delete the oldest."""
+    """How many dead jobs are kept. Workers delete those that died first."""
     keep_dead_for: Seconds | Literal["none"] | None
     """How long dead jobs are kept."""
     keep_completed: float | Literal["none"] | None

@@ -40,12 +40,13 @@ def dead_to_delete(queue: str, seen: QueueView, new: QueueSettings, scan: int = 
     over = 0 if max_dead is None else max(seen.dead - max_dead, 0)
     if age_ms is None:
         return over
-    scanned = to_delete = 0
+    scanned = too_old = 0
     after: job_walk.Mark | None = job_walk.START
     while after and scanned < scan:
         batch = yield from job_walk.read(queue, "dead", after, count=100, cut=Cut(20, 0))
         for _, job in batch.jobs:
             scanned += 1
-            to_delete += scanned <= over or (job.died_ms is not None and job.died_ms <= job.now_ms - age_ms)
+            too_old += job.died_ms is not None and job.died_ms <= job.now_ms - age_ms
         after = batch.next
-    return to_delete + (max(seen.dead - scanned, 0) if after else 0)
+    # Both limits delete the earliest deaths, so the stricter limit decides.
+    return max(over, too_old + (max(seen.dead - scanned, 0) if after else 0))

@@ -235,7 +235,7 @@ def _completed_list(scene: ScenarioQueue) -> None:
     scene.expect("the copy and the result of the other", exists, [0, 1])
 
 
-@scenario("retention", "Dead jobs are purged by the count and age limits in meta, keeping the newest.")
+@scenario("retention", "Dead jobs are purged by the count and age limits in meta, keeping the latest deaths.")
 def _retention(scene: ScenarioQueue) -> None:
     ids = [dead_job(scene) for _ in range(4)]
     scene.run(admin.set_retention(scene.queue, dead_max=3, dead_age_ms=FAR_MS))
@@ -245,3 +245,7 @@ def _retention(scene: ScenarioQueue) -> None:
     scene.expect("purged by age", scene.run(admin.retain(scene.queue))[0], 1)
     scene.expect("the dead jobs", scene.members(scene.keys.dead), [ids[1], ids[3]])
     scene.expect("the purged rows", [scene.row(job_id) for job_id in (ids[0], ids[2])], [{}, {}])
+    scene.raw("HSET", scene.row_key(ids[3]), "died_ms", "1000")
+    scene.run(admin.set_retention(scene.queue, dead_max=1, dead_age_ms=None))
+    scene.run(admin.retain(scene.queue))
+    scene.expect("the job that died last", scene.members(scene.keys.dead), [ids[1]])

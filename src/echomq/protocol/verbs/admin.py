@@ -15,7 +15,7 @@ from echomq.protocol.cluster_nodes import repeat_if_moved
 from echomq.protocol.errors import InvalidInputError, StateError, as_cancellation
 from echomq.protocol.keys import keys
 from echomq.protocol.limits import MAX_LOG_LINE, MAX_LOG_LINES, MAX_TEXT
-from echomq.protocol.replies import as_done, as_flag, as_int, as_list, as_text, text_of
+from echomq.protocol.replies import as_bytes, as_done, as_flag, as_int, as_list, as_text, text_of
 from echomq.protocol.scanning import DELETE_STEP, repeat_until_empty, scan
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import (
@@ -155,9 +155,9 @@ def set_completed_max(queue: str, n: int | None) -> Call[None]:
     return _set(queue, "set retention", completed_max=None if n is None else integer("keep_completed", n, least=0))
 
 
-def _decode_retention(reply: Reply) -> tuple[int, str, int]:
-    purged, after, trimmed = as_list(reply)
-    return as_int(purged), as_text(after), as_int(trimmed)
+def _decode_retention(reply: Reply) -> tuple[int, str, int, list[Arg]]:
+    purged, after, trimmed, chosen = as_list(reply)
+    return as_int(purged), as_text(after), as_int(trimmed), [as_bytes(job_id) for job_id in as_list(chosen)]
 
 
 def retain(queue: str, *, after: str = "", budget: int = DELETE_STEP) -> Call[tuple[int, str]]:
@@ -165,17 +165,22 @@ def retain(queue: str, *, after: str = "", budget: int = DELETE_STEP) -> Call[tu
 
     Return how many were deleted, and the value of `after` for the next call, or "" if done.
     """
-    return _retain(queue, after, budget, lambda reply: _decode_retention(reply)[:2])
+    return _retain(queue, after, budget, (), lambda reply: _decode_retention(reply)[:2])
 
 
-def retention_step(queue: str, *, after: str, budget: int) -> Call[tuple[int, str, int]]:
-    """Like `retain`, but also return how many entries were removed from the list of completed jobs."""
-    return _retain(queue, after, budget, _decode_retention)
+def retention_step(
+    queue: str, *, after: str, budget: int, chosen: Sequence[Arg] = ()
+) -> Call[tuple[int, str, int, list[Arg]]]:
+    """Like `retain`, but also return how many entries were removed from the list of completed jobs, and `chosen`.
+
+    Those are the ids of the next jobs to delete. Passing them to the next step saves it the search for them.
+    """
+    return _retain(queue, after, budget, chosen, _decode_retention)
 
 
-def _retain(queue: str, after: str, budget: int, decode: Callable[[Reply], T]) -> Call[T]:
+def _retain(queue: str, after: str, budget: int, chosen: Sequence[Arg], decode: Callable[[Reply], T]) -> Call[T]:
     k = keys(queue)
-    args = (after and check_job(after), integer("budget", budget, least=1, most=10_000))
+    args = (after and check_job(after), integer("budget", budget, least=1, most=10_000), *chosen)
     return Call("retain", (k.dead, k.meta), args, decode, _TRIM_DEAD, subject=queue)
 
 

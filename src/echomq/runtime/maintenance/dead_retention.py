@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from echomq.identity.text import counted
-from echomq.protocol.call import Call
+from echomq.protocol.call import Arg, Call
 from echomq.protocol.keys import check_queue, keys
 from echomq.protocol.replies import as_int
 from echomq.protocol.scanning import DELETE_STEP
@@ -43,8 +43,10 @@ class Retention:
         """Run one pass, and return how many jobs were purged."""
         after, self._after = self._after, ""
         total = empty_steps = 0
+        chosen: list[Arg] = []
         while empty_steps < _MAX_EMPTY_STEPS:
-            purged, after, trimmed = await conn.run(admin.retention_step(self._queue, after=after, budget=self._budget))
+            step = admin.retention_step(self._queue, after=after, budget=self._budget, chosen=chosen)
+            purged, after, trimmed, chosen = await conn.run(step)
             total += purged
             if purged == trimmed == 0:
                 empty_steps += 1

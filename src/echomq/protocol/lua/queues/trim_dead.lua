@@ -1,32 +1,58 @@
 #!lua flags=allow-oom
 -- trim dead: delete dead jobs beyond the queue's `dead_max` and `dead_age_ms`, in bounded steps (protocol §7).
+-- `dead` is ordered by id, so for `dead_max` it reads the lowest ids, 1,000 more than it chooses, and chooses those
+-- that died first. That read is slow, so it chooses jobs for several calls, and the caller may pass the rest back.
 -- Skips up to 1,000 jobs whose parent has a key of the wrong type. It also trims the list of completed jobs, which is
 -- otherwise trimmed only when a job completes.
 -- For deleting dead jobs by id, see purge_dead.lua.
 -- KEYS[1] -> dead   KEYS[2] -> meta
 -- ARGV[1] -> the id to start after, or ''   ARGV[2] -> budget
--- returns {how many were purged, the id to continue after or '' at the end, how many completed jobs were trimmed}
+-- ARGV[3...] -> optional, the chosen ids that the previous call returned
+-- returns {how many were purged, the id to continue after or '' at the end, how many completed jobs were trimmed,
+--   {the chosen ids that are left}}
 -- @include now
 -- @include delete_dead_job
 -- @include trim_completed
 local trimmed = trim_completed(math.min(tonumber(ARGV[2]), 500))
 local meta = redis.call('HMGET', base .. 'meta', 'dead_max', 'dead_age_ms')
 local most, age = tonumber(meta[1] or nil), tonumber(meta[2] or nil)
-if not most and not age then return { 0, '', trimmed } end
+if not most and not age then return { 0, '', trimmed, {} } end
 local budget, purged = tonumber(ARGV[2]), 0
 local dead = base .. 'dead'
-if most then
-  local over, passed = redis.call('ZCARD', dead) - most, 0
-  while passed < over and purged < budget and passed < 1000 do
-    local ids = redis.call('ZRANGE', dead, passed, math.min(over, passed + budget - purged) - 1)
-    for _, id in ipairs(ids) do
-      if delete_dead_job(id) then
-        over, purged = over - 1, purged + 1
-      else
-        passed = passed + 1
-      end
+local CHOSEN, EXTRA = 300, 1000
+local over = most and redis.call('ZCARD', dead) - most or 0
+
+-- Sort ids by time of death, and then as given. A job without `died_ms` comes first.
+local function by_death(ids)
+  local times, ids_at, sorted = {}, {}, {}
+  for _, id in ipairs(ids) do
+    local row = read_row(id, 'died_ms')
+    local died = row and tonumber(row[1] or nil) or 0
+    if ids_at[died] then
+      table.insert(ids_at[died], id)
+    else
+      times[#times + 1], ids_at[died] = died, { id }
     end
   end
+  table.sort(times) -- several times faster than with a comparison function
+  for _, died in ipairs(times) do
+    for _, id in ipairs(ids_at[died]) do sorted[#sorted + 1] = id end
+  end
+  return sorted
+end
+
+-- Delete the first `over` of these jobs, within the budget. Return the ids that are left for the next call.
+local function purge(ids)
+  for place = 1, math.min(#ids, over) do
+    if purged == budget then return { unpack(ids, place, math.min(#ids, over, CHOSEN)) } end
+    if redis.call('ZSCORE', dead, ids[place]) and delete_dead_job(ids[place]) then purged = purged + 1 end
+  end
+  return {}
+end
+
+local chosen = purge({ unpack(ARGV, 3) })
+if over > 0 and purged == 0 then
+  chosen = purge(by_death(redis.call('ZRANGE', dead, 0, math.min(over, math.max(budget, CHOSEN)) + EXTRA - 1)))
 end
 local last = ''
 if age then
@@ -43,4 +69,4 @@ if age then
   end
   if #ids == budget then last = ids[#ids] end
 end
-return { purged, last, trimmed }
+return { purged, last, trimmed, chosen }
