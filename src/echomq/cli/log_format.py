@@ -19,6 +19,7 @@ from echomq.app.disabled_loggers import enable_loggers
 from echomq.app.hook_logging import WorkerLog, worker_logs
 from echomq.app.log_batch import BatchingHandler, JobError, LineFormatter
 from echomq.identity.text import escaped, escaped_json
+from echomq.identity.tracebacks import traceback_text
 from echomq.identity.url_passwords import without_passwords
 
 log: Final = logging.getLogger("echomq.worker")
@@ -56,13 +57,14 @@ class _Formatter(LineFormatter):
     """
 
     def formatException(self, ei: ExcInfo) -> str:  # noqa: N802  (overrides logging.Formatter)
+        error = ei[1]
         try:
-            return super().formatException(ei)
+            return super().formatException(ei) if error is None else traceback_text(error, ei[2]).removesuffix("\n")
         except Exception:  # noqa: BLE001  (formatting a user's exception can raise anything)
             # Rarely needed, so imported late to keep startup fast.
             from echomq.runtime.error_text import failure_text
 
-            return "" if ei[1] is None else failure_text(ei[1])
+            return "" if error is None else failure_text(error)
 
 
 class TextFormatter(_Formatter):

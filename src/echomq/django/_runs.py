@@ -6,7 +6,6 @@ import inspect
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
-from traceback import format_exception
 from typing import Any
 
 from asgiref.sync import async_to_sync, sync_to_async
@@ -21,6 +20,7 @@ from echomq.django._app import mq, sender_of_signals
 from echomq.django._framework import base, signals
 from echomq.django._results import as_sent, as_stored, result_of, update
 from echomq.identity.errors import EchoMQError
+from echomq.identity.tracebacks import traceback_text
 from echomq.protocol.replies import State
 
 
@@ -81,7 +81,7 @@ class _Run:
         error = ending_of(self._job) or error
         if self._job.will_retry(error):
             return False
-        path, text = class_path(timeout_of(self._job) or error), "".join(format_exception(error))
+        path, text = class_path(timeout_of(self._job) or error), traceback_text(error, error.__traceback__)
         self.result.errors.append(base.TaskError(exception_class_path=path, traceback=text))
         update(self.result, status=base.TaskResultStatus.FAILED, finished_at=timezone.now())
         return True

@@ -1,16 +1,24 @@
-"""Formats an exception as text of bounded length, for a job's row and for the log."""
+"""Formats an exception as text of bounded length, for a job's row and for the log.
+
+The stacks come from the cache in identity/tracebacks.py.
+"""
 
 from __future__ import annotations
 
 import re
-import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from itertools import groupby
+from hashlib import blake2b
+from itertools import chain, groupby, islice, starmap
+from traceback import TracebackException
 from types import TracebackType
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
+from echomq.identity.tracebacks import exceptions_in, stack_of
 from echomq.identity.url_passwords import without_passwords
+
+ShortError: TypeAlias = tuple[str, str]
+"""A digest of the types and stacks of an error and its causes, and the text to store if that digest keeps recurring."""
 
 MAX_TEXT: Final = 8 * 1024
 """Bytes of a failure's text that are kept in the row: the message and the traceback."""
@@ -19,6 +27,9 @@ LINE: Final = 200
 """The most characters of external text to quote in a log line."""
 
 _MAX_MESSAGE: Final = 2 * 1024
+_MAX_SHORT_FRAME: Final = 512
+_MAX_SHORT_MESSAGES: Final = 5
+"""The most messages of causes and notes in a short error. Each takes one line."""
 
 _DETAIL_LEVELS: Final = ((30, _MAX_MESSAGE), (10, 1_024), (3, 512), (1, 256))
 """Ever tighter limits to try until a traceback fits, as (frames per exception, bytes per message)."""
@@ -30,6 +41,9 @@ _CUT: Final = "\n... the middle is left out ...\n"
 # the attribute with a property.
 _TRACEBACK: Final[Any] = BaseException.__dict__["__traceback__"]
 _QUALNAME: Final[Any] = type.__dict__["__qualname__"]
+
+_MAX_RECENT_TEXTS: Final = 64
+_recent_texts: Final[dict[str, tuple[str, ShortError | None]]] = {}
 
 
 def shortened(text: str, limit: int = MAX_TEXT) -> str:
@@ -45,9 +59,57 @@ def failure_text(error: BaseException, message_limit: int = _MAX_MESSAGE) -> str
 
     This works even if inspecting the exception raises.
     """
+    return with_traceback(_head(error, message_limit), error)
+
+
+def retry_texts(error: BaseException) -> tuple[str, ShortError | None]:
+    """Return an error's `failure_text`, and its `ShortError` if it has frames and can be inspected."""
+    with suppress(BaseException):  # a user's exception class may raise anything
+        exceptions, head = exceptions_in(error, traceback_of(error)), _head(error, _MAX_MESSAGE)
+        stack = _digest("".join(starmap(_outline, exceptions)))
+        messages = [list(described.format_exception_only()) for described, _ in exceptions]
+        # In an outage even the messages tend to be the same, so the finished texts can be reused.
+        if (texts := _recent_texts.get(key := _digest(repr((stack, head, messages))))) is None:
+            short_text = _short_text(head, *exceptions[0], chain.from_iterable(messages))
+            if len(_recent_texts) >= _MAX_RECENT_TEXTS:
+                _recent_texts.clear()
+            texts = _recent_texts[key] = (
+                with_traceback(head, error),
+                None if short_text is None else (stack, short_text),
+            )
+        return texts
+    return failure_text(error), None
+
+
+def _outline(described: TracebackException, raised: BaseException) -> str:
+    """Return an exception's type, its links to other exceptions and its stack, but not its message."""
+    links = described.__cause__ is None, described.__context__ is None, len(described.exceptions or ())
+    return "".join((f"{class_path(raised)} {links}\n", *described.stack.format()))
+
+
+def _digest(text: str) -> str:
+    return blake2b(_encoded(text), digest_size=16).hexdigest()
+
+
+def _short_text(head: str, whole: TracebackException, error: BaseException, messages: Iterable[str]) -> str | None:
+    """Return `head`, the frame that raised and, because users search for them, the messages of causes and notes.
+
+    The lines after `head` are indented like frames, so that every release reads them as the traceback.
+    """
+    frame = next((piece for piece in reversed(whole.stack.format()) if _FRAME_LINE.match(piece)), None)
+    if frame is None:
+        return None
+    lines = [head, shortened(without_passwords(_plain(frame)).rstrip(), _MAX_SHORT_FRAME)]
+    if not _has_only_frames(whole, error):
+        distinct = islice(dict.fromkeys(messages), _MAX_SHORT_MESSAGES)
+        lines += (f"  {one_line(without_passwords(message).strip())}" for message in distinct)
+    return "\n".join(lines)
+
+
+def _head(error: BaseException, limit: int) -> str:
     name = _name(error)
     message = _read(lambda: without_passwords(_plain(str(error))), "text")
-    return with_traceback(shortened(f"{name}: {message}" if message else name, message_limit), error)
+    return shortened(f"{name}: {message}" if message else name, limit)
 
 
 def class_path(error: BaseException) -> str:
@@ -69,13 +131,17 @@ def _traceback_pieces(error: BaseException) -> list[str]:
     """
     # A user's exception class may raise anything here, but its frames can still be read.
     with suppress(BaseException):
-        whole = traceback.TracebackException(type(error), error, traceback_of(error), lookup_lines=False, compact=True)
-        if whole.__cause__ or whole.__context__ or whole.exceptions or getattr(error, "__notes__", None):
+        whole, _ = exceptions_in(error, traceback_of(error))[0]
+        if not _has_only_frames(whole, error):
             pieces = list(whole.format())
             # Make sure that the traceback starts with a heading, which `split_traceback` uses to find the end of the
             # message.
             return pieces if pieces[0].endswith(_HEADING) else [f"Traceback {_HEADING}", *pieces]
-    return traceback.format_tb(traceback_of(error))
+    return stack_of(traceback_of(error)).format()
+
+
+def _has_only_frames(whole: TracebackException, error: BaseException) -> bool:
+    return not (whole.__cause__ or whole.__context__ or whole.exceptions or getattr(error, "__notes__", None))
 
 
 def _fit_traceback(pieces: list[str], max_bytes: int) -> str:

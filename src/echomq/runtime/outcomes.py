@@ -9,6 +9,7 @@ from echomq.identity.errors import InvalidInputError
 from echomq.protocol.fast_values import Record
 from echomq.protocol.validation import MAX_MS, MAX_PAYLOAD, integer, milliseconds, payload_of, span
 from echomq.protocol.verbs.callbacks import Callback
+from echomq.runtime.error_text import ShortError
 
 
 class Outcome:
@@ -54,6 +55,7 @@ class Retry(Outcome):
     error_class: str = field(default="", compare=False, repr=False)
     _step: tuple[str, int, int] | None = field(default=None, compare=False, repr=False)
     """The step in which the attempt failed, as the fields of a `FailedStep`."""
+    _short_error: ShortError | None = field(default=None, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         _check_error_text("Retry", self.error)

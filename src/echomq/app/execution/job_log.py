@@ -22,6 +22,7 @@ import msgspec
 from echomq.app.client.server_clock import QueueClock, host_clock
 from echomq.app.disabled_loggers import enable_loggers
 from echomq.app.errors import split_traceback
+from echomq.app.execution.repeated_errors import RepeatedErrors
 from echomq.app.inspect.row_words import hours_wait_words
 from echomq.app.jobs.job_context import due_ms
 from echomq.app.jobs.job_function import JobFunction
@@ -76,6 +77,7 @@ class JobLog(BatchReporter):
     def __init__(self, *, arguments: bool = False, now_ms: QueueClock = host_clock) -> None:
         self._now_ms = now_ms
         self._arguments = arguments
+        self._repeated_errors = RepeatedErrors()
 
     def told(self, queue: str, active: ActiveJob, verdict: object) -> bool:
         """Log a job's outcome, given the server's verdict. Return False to leave the logging to the caller."""
@@ -83,7 +85,17 @@ class JobLog(BatchReporter):
         if end is None or not isinstance(active.run, LogEntry):
             return False
         self._write(_LEVELS.get(end, logging.INFO), queue, end, [active])
+        if isinstance(active.outcome, Retry) and active.run.stored_error == active.outcome.error:
+            self._repeated_errors.note_logged(active.job.id, active.outcome)
         return True
+
+    def error_to_store(self, active: ActiveJob, retry: Retry, *, is_last: bool) -> str:
+        """See `BatchReporter`. The log gets the same text, while events and callbacks get the whole error."""
+        if not isinstance(run := active.run, LogEntry):
+            return retry.error
+        if run.stored_error is None:
+            run.stored_error = self._repeated_errors.text_for(active.job.id, retry, is_last=is_last)
+        return run.stored_error
 
     def completed(self, queue: str, done: list[ActiveJob]) -> None:
         """See `BatchReporter`."""
@@ -105,7 +117,7 @@ class JobLog(BatchReporter):
             if isinstance(run := active.run, LogEntry):
                 text, fields = run.describe(queue, word, run.lateness_ms(now_ms, now))
                 if not is_done:
-                    text += _describe_outcome(fields, end, active.outcome)
+                    text += _describe_outcome(fields, end, active.outcome, run.stored_error)
                 if self._arguments:
                     fields["arguments"] = sent = run.arguments_text()
                     text += f", called with {escaped(one_line(sent))}"
@@ -134,7 +146,7 @@ def _add_exception(record: logging.LogRecord, error: str, frames: str) -> None:
     record.exc_text = frames if _HEADING in frames else f"{_HEADING}\n{frames}\n{error}"
 
 
-def _describe_outcome(fields: dict[str, object], end: End, outcome: Outcome | None) -> str:
+def _describe_outcome(fields: dict[str, object], end: End, outcome: Outcome | None, stored_error: str | None) -> str:
     """Add the delay and the error to a record's fields, and return them as text."""
     text = ""
     if end is End.WAITS and isinstance(outcome, Waiting):
@@ -146,7 +158,7 @@ def _describe_outcome(fields: dict[str, object], end: End, outcome: Outcome | No
     if isinstance(outcome, OutsideHours):
         text += f": {hours_wait_words(escaped(outcome.hours))}"
     if isinstance(outcome, Retry | Bury | Lapsed):
-        error, frames = split_traceback(outcome.error)
+        error, frames = split_traceback(stored_error if stored_error and end is End.FAILED else outcome.error)
         fields["error"] = one_line(error, MAX_ARGUMENTS)
         text += f": {escaped(one_line(error))}"
         if frames:
@@ -162,6 +174,8 @@ class LogEntry(msgspec.Struct, eq=False):
     envelope: Envelope
     began: float = msgspec.field(default_factory=time.perf_counter)
     took_s: float | None = None
+    stored_error: str | None = None
+    """The error that was sent to the server, which is shortened if its stack keeps recurring."""
 
     def start_timer(self) -> None:
         self.began = time.perf_counter()

@@ -16,7 +16,7 @@ from echomq.protocol.backoff import Exponential, Fixed, Jitter, delay_ms
 from echomq.protocol.errors import JobCancelledError, as_cancellation
 from echomq.protocol.replies import Claimed
 from echomq.runtime.cancellation import LOST, current
-from echomq.runtime.error_text import class_path, failure_text, traceback_of, with_traceback
+from echomq.runtime.error_text import class_path, retry_texts, traceback_of, with_traceback
 from echomq.runtime.outcomes import RELEASED, Bury, Later, Outcome, Retry, is_last_attempt
 
 log: Final = logging.getLogger("echomq.worker")
@@ -44,7 +44,8 @@ def outcome_of_error(error: BaseException, job: JobFunction[..., Any], claimed: 
     if wait_ms is None:
         wait_ms = 0 if is_last_attempt(claimed.failures, max_attempts) else _backoff_ms(job, envelope, failures)
     cause = error if retry is None else retry.about
-    return Retry(failure_text(cause), delay_ms=wait_ms, max_attempts=max_attempts, error_class=class_path(cause))
+    text, short = retry_texts(cause)
+    return Retry(text, delay_ms=wait_ms, max_attempts=max_attempts, error_class=class_path(cause), _short_error=short)
 
 
 def _requested_outcome(error: BaseException) -> Outcome | None:

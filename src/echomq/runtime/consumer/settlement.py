@@ -81,10 +81,14 @@ class JobReporter(Protocol):
 
 
 class BatchReporter(JobReporter):
-    """A reporter that can take all the completions of a round trip at once."""
+    """A reporter that can take all the completions of a round trip at once, and may shorten repeated errors."""
 
     def completed(self, queue: str, done: list[ActiveJob]) -> None:
         """Report jobs that the server has confirmed as complete."""
+        raise NotImplementedError
+
+    def error_to_store(self, active: ActiveJob, retry: Retry, *, is_last: bool) -> str:
+        """Return the text to store for a failed attempt. This is called again if the settlement is resent."""
         raise NotImplementedError
 
 
@@ -303,6 +307,8 @@ class Settler:
                 last = self._is_last(job, max_attempts)
                 if delay is None:
                     delay = 0 if last else self._retry_delay_ms(failures)
+                if self._batch_reporter is not None:
+                    error = self._batch_reporter.error_to_store(active, outcome, is_last=last)
                 in_order = not last and is_ordered(job)
                 retry = jobs.retry(
                     self._queue,
