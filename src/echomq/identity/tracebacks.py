@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from traceback import StackSummary, TracebackException, extract_tb
 from types import CodeType, TracebackType
-from typing import Final
+from typing import Final, cast
 
 _MAX_FRAMES: Final = 5_000
 """The most frames in all cached stacks together. They take about 3 MB."""
@@ -63,8 +63,9 @@ def exceptions_in(error: BaseException, trace: TracebackType | None) -> list[tup
             pairs.append((described.__cause__, raised.__cause__))
         if described.__context__ is not None and raised.__context__ is not None:
             pairs.append((described.__context__, raised.__context__))
-        if described.exceptions and isinstance(raised, BaseExceptionGroup):
-            pairs += zip(described.exceptions, raised.exceptions, strict=True)
+        if described.exceptions:
+            group = cast("BaseExceptionGroup[BaseException]", raised)
+            pairs += zip(described.exceptions, group.exceptions, strict=True)
     return pairs
 
 

@@ -208,8 +208,8 @@ def set_(
 ) -> None:
     """Show or change a queue's settings.
 
-    Changes apply to all workers immediately. Workers delete dead jobs beyond the limits, oldest first. If a new limit
-    would delete existing jobs, you are asked to confirm.
+    Changes apply to all workers immediately. Workers delete dead jobs beyond the limits, earliest deaths first. If a
+    new limit would delete existing jobs, you are asked to confirm.
 
     Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue.
 
