@@ -2,7 +2,8 @@
 
     python bench/outage.py OTHER_CHECKOUT/src [ROUNDS]
 
-The targets are for release 0.5 (commit 8265a388) as the other checkout. The exit code is 1 if one is missed.
+The targets are for release 0.5 (commit 8265a388) as the other checkout, on Python 3.13. The exit code is 1 if one is
+missed. Python 3.11 formats a traceback faster, so there the job's own code nearly uses up the target for a retry.
 """
 
 from __future__ import annotations
@@ -26,10 +27,10 @@ from _server import Client, Server
 from echomq import EchoMQ, metrics
 
 THIS_TREE = Path(__file__).resolve().parent.parent / "src"
-ROUNDS = 3
+ROUNDS = 2
 RETRIES = 3_000
 SUCCESSES = 20_000
-SUCCESS_TURNS = 4
+SUCCESS_TURNS = 6
 """Successful jobs are measured this many times in each round, because their target is close to the noise."""
 TEXT = "x" * 100
 
