@@ -1,6 +1,6 @@
 """What a job that fails with an httpx error costs the worker and the server, compared with another checkout.
 
-    python bench/outage.py OTHER_CHECKOUT/src [ROUNDS]
+    python bench/outage.py OTHER_CHECKOUT [ROUNDS]
 
 The targets are for release 0.5 (commit 8265a388) as the other checkout, on Python 3.13. The exit code is 1 if one is
 missed. Python 3.11 formats a traceback faster, so there the job's own code nearly uses up the target for a retry.
@@ -123,10 +123,10 @@ def stand(tree: Path) -> Iterator[Stand]:
 
 
 def main() -> int:
-    if len(sys.argv) < 2 or not Path(sys.argv[1], "echomq").is_dir():
+    if len(sys.argv) < 2 or not Path(sys.argv[1], "src", "echomq").is_dir():
         raise SystemExit(__doc__)
     logging.disable(logging.WARNING)
-    other_tree, rounds = Path(sys.argv[1]).resolve(), int(sys.argv[2]) if sys.argv[2:] else ROUNDS
+    other_tree, rounds = Path(sys.argv[1], "src").resolve(), int(sys.argv[2]) if sys.argv[2:] else ROUNDS
     times, sizes, floors, successes = [], [], [], []
     for _ in range(rounds):
         with stand(THIS_TREE) as ours, stand(other_tree) as theirs:

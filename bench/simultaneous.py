@@ -18,6 +18,7 @@ import time
 from contextlib import ExitStack
 from datetime import datetime
 from pathlib import Path
+from statistics import median
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
@@ -28,6 +29,7 @@ from peers.environments import ROOT, environment
 TARGETS = {1: 0.65, 4: 0.45}
 """For each number of workers, the most server time that a schedule may take, as a share of the other checkout's."""
 
+ROUNDS = 3
 ZONE = "Europe/Berlin"
 START = struct.Struct("<qd")
 COMMON = f"""
@@ -37,12 +39,14 @@ def note(customer):
     os.write(starts, struct.pack({START.format!r}, customer, time.time()))
 """
 ECHOMQ = f"""{COMMON}
+import logging
 from echomq import EchoMQ
 mq = EchoMQ()
 @mq.job(name="digest")
 async def digest(customer: int) -> None:
     note(customer)
 if __name__ == "__main__":
+    logging.disable(logging.WARNING)
     digest.cron("0 9 1 7 *", name="customer:0", tz={ZONE!r}).register(0)
 """
 APSCHEDULER = f"""{COMMON}
@@ -171,6 +175,13 @@ def measure_echomq(checkout: Path, workers: int, count: int) -> Figures:
         return scene.measure(*start_workers(scene, [checkout] * workers))
 
 
+def compare(other: Path, workers: int, count: int) -> float:
+    """Print one round's figures, and return the ratio of the server's times."""
+    ours, theirs = (measure_echomq(checkout, workers, count) for checkout in (ROOT, other))
+    print(f"  this tree: {ours}\n  the other: {theirs}", flush=True)
+    return ours.server_us / theirs.server_us
+
+
 def measure_apscheduler(count: int) -> Figures:
     python = environment("apscheduler", sys.executable, ("apscheduler~=3.11", "redis[hiredis]"))
     with ExitStack() as stack:
@@ -189,10 +200,9 @@ def main() -> int:
     only, has_missed = "".join(sys.argv[3:]), False
     for workers, target in TARGETS.items():
         if only in (row := f"workers: {workers}"):
-            ours, theirs = (measure_echomq(checkout, workers, count) for checkout in (ROOT, other))
-            ratio = ours.server_us / theirs.server_us
-            print(f"{row}\n  this tree: {ours}\n  the other: {theirs}")
-            print(f"  the server's time: {ratio:.2f} times (target: {target})", flush=True)
+            print(row)
+            ratio = median(compare(other, workers, count) for _ in range(ROUNDS))
+            print(f"  the server's time: {ratio:.2f} times in the median (target: {target})", flush=True)
             has_missed |= ratio > target
     if only in "APScheduler":
         print(f"APScheduler: {measure_apscheduler(count)}")

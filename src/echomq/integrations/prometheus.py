@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final, TypeAlias
 
@@ -90,7 +91,9 @@ class Collector(registry.Collector):
         try:
             with self._connector() as conn:
                 queues, found, names = conn.run(self._read())
-                memory = conn.run(memory_by_primary())
+                memory: dict[str, MemoryUse] = {}
+                with suppress(EchoMQError):  # a cluster's primary may be down that has none of these queues
+                    memory = conn.run(memory_by_primary())
         except EchoMQError as error:
             if not self._is_down:
                 log.warning("echomq_up is 0 until the server can be read: %s", error)
