@@ -102,8 +102,8 @@ class Inspect:
             since: Count the deaths from this aware datetime, or from this long before now. Without `since` and `until`,
                 it covers the last hour.
             until: Count the deaths up to this time, given like `since`.
-            scan: How many of each queue's newest dead jobs to read. If there are more, the groups have `at_least` set.
-                Default: 10,000.
+            scan: How many of each queue's newest dead jobs to read, and how many other jobs to examine for retrying
+                ones. If there are more, the groups have `at_least` set. Default: 10,000.
         """
         self._mq.warn_on_a_loop("failures")
         return self._mq.run(self._failures(queue, since, until, scan))
@@ -260,12 +260,14 @@ class Inspect:
     ) -> Plan[list[FailureInfo]]:
         times = time_range(since, until) or LAST_HOUR
         integer("scan", scan, least=1)
-        found, _ = yield from failures((yield from _queues(self._mq, queue)), times, scan)
+        found, unfinished = yield from failures((yield from _queues(self._mq, queue)), times, scan)
+        _warn_of_unread(unfinished, found, scan)
         return found
 
     def _waits(self, queue: str | None, scan: int) -> Plan[list[WaitInfo]]:
         integer("scan", scan, least=1)
-        found, _ = yield from waits((yield from _queues(self._mq, queue)), scan)
+        found, unfinished = yield from waits((yield from _queues(self._mq, queue)), scan)
+        _warn_of_unread(unfinished, found, scan)
         return found
 
     def _flow(self, job: Job[Any] | str) -> Plan[list[FlowPart]]:
@@ -299,7 +301,8 @@ class JobSearch:
     """The jobs that match a search. `for` and `async for` yield a `JobInfo` per job, read lazily from the server.
 
     Jobs are ordered by queue, state and lane, and then newest first. Scheduled jobs are ordered by due time, latest
-    first. Completed jobs are ordered newest first across all queues.
+    first. Completed jobs are ordered newest first across all queues. Of a queue's retrying jobs, up to 200 are ordered
+    by their number of failures, and any others follow by state.
 
     The methods that change jobs skip completed ones, except for `send_again`. They raise `InvalidInputError` if `name`,
     `error` or `text` is empty or blank, since that could select every job.
@@ -430,6 +433,8 @@ class JobSearch:
             _log.warning("%s", targets.skipped_note("waits_for="))
         functions = functions_of(self._mq)
         outcome = yield from actions.apply(action, targets.jobs, self._mq.scope(), reason, functions=functions)
+        if missed := (yield from actions.missed_note(self._query, action, targets.jobs)):
+            _log.warning("%s", missed)
         if outcome.cancelled:
             _log.warning("%s retried%s", counted(outcome.done, "job"), outcome.besides)
         return outcome.done
@@ -437,6 +442,12 @@ class JobSearch:
 
 def _queues(mq: Client, queue: str | None) -> Plan[Sequence[str]]:
     return (yield from all_queues(*mq.scope())) if queue is None else [mq.queue_name(queue)]
+
+
+def _warn_of_unread(unfinished: Sequence[str], groups: Sequence[FailureInfo | WaitInfo], scan: int) -> None:
+    """Log the queues that were not read to the end, and have no group whose `at_least` would say so."""
+    for queue in sorted(set(unfinished) - {group.queue for group in groups}):
+        _log.warning("found none among %s of queue %s, but it has more: raise scan=", counted(scan, "job"), queue)
 
 
 def _lanes(queues: Sequence[str]) -> Plan[list[LaneInfo]]:

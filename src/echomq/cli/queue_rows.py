@@ -14,10 +14,15 @@ from echomq.app.inspect.trouble import count_text
 from echomq.app.inspect.why import rate_text
 from echomq.identity.text import counted
 from echomq.identity.times import format_duration, local_and_utc
+from echomq.protocol.views.blocked_schedules import MAX_LISTED
 from echomq.protocol.views.queue_view import QueueSettings, QueueView
 
 _COUNTS: Final = ("pending", "pending_in_lanes", "active", "scheduled", "dead", "completed", "failed")
 """The columns after the queue's name."""
+
+_BLOCKED_SHOWN: Final = 3
+_MOST_REJECTED: Final = 1_000
+"""How many malformed parent notices a queue keeps. `flow_reject.lua` has the same number."""
 
 HEADINGS: Final = (
     "queue",
@@ -54,12 +59,14 @@ def notes(overview: QueueOverview) -> str:
         parts.append("the server is full")
     if overview.lapsed_ms:
         parts.append(lapsed_note(overview))
-    if overview.failing.jobs:
+    if overview.failing:
         parts.append(failing_note(overview))
     if seen.outbox:
         parts.append(f"{seen.outbox:,} parent {'notice' if seen.outbox == 1 else 'notices'} to deliver")
     if seen.rejected:
-        parts.append(f"{seen.rejected:,} malformed parent notices set aside")
+        parts.append(
+            f"{count_text(seen.rejected, at_least=seen.rejected >= _MOST_REJECTED)} malformed parent notices set aside"
+        )
     if overview.dead_warning:
         parts.append(overview.dead_warning)
     return ", ".join(parts)
@@ -92,6 +99,8 @@ def _blocked_by(hold: Backlog, seen: QueueView) -> str:
 def failing_note(overview: QueueOverview) -> str:
     """Count the jobs that have failed and are being retried, and name the one that failed most often."""
     count = f"{count_text(overview.failing.jobs, at_least=overview.failing.at_least)} retrying"
+    if not overview.failing.jobs:
+        return f"{count} (only 200 are tracked: look for others with echomq jobs --state retrying)"
     if (job := overview.failing.worst) is None:
         return count
     failures = counted(job.failures, "failure")
@@ -127,9 +136,16 @@ def troubles(overviews: Sequence[QueueOverview]) -> list[str]:
     failing = [
         f"jobs are failing in {overview.queue}: {overview.trouble}" for overview in overviews if overview.trouble
     ]
-    return failing + [
-        f"in {overview.queue}, {blocked.text}" for overview in overviews for blocked in overview.blocked_schedules[:3]
-    ]
+    return failing + [f"in {overview.queue}, {text}" for overview in overviews for text in _blocked_schedules(overview)]
+
+
+def _blocked_schedules(overview: QueueOverview) -> list[str]:
+    """Describe a queue's first blocked schedules, and count the others."""
+    texts = [blocked.text for blocked in overview.blocked_schedules]
+    if others := texts[_BLOCKED_SHOWN:]:
+        count = count_text(len(others), at_least=overview.seen.blocked_entries > MAX_LISTED)
+        texts[_BLOCKED_SHOWN:] = [f"{count} more {'schedule is' if count == '1' else 'schedules are'} blocked"]
+    return texts
 
 
 def unreadable(broken: Sequence[tuple[str, str]]) -> list[str]:

@@ -44,10 +44,10 @@ def by_id(visit: Visit, text: str | None) -> Html:
             links.append(
                 link(visit.url("job", queue=queue, id=job_id), f"Open the job with this own id in {short(queue)}")
             )
-    return join(html('<p class="lead">{}</p>', anchor) for anchor in links[:10])
+    return join(html('<p class="lead">{}</p>', anchor) for anchor in links)
 
 
-def waits(visit: Visit, retrying: int) -> Html:
+def waits(visit: Visit, retrying: str) -> Html:
     """Render how many scheduled jobs are sleeping, gathering or waiting for a signal.
 
     Like those in the state tabs, these counts ignore all of the page's filters except the queue.
@@ -60,9 +60,9 @@ def waits(visit: Visit, retrying: int) -> Html:
         return html('<p id="reading" class="lead soft">Counting the waits.</p>')
     groups, unfinished = found
     parts = [_kind(visit, kind, names) for kind, names in reading.by_kind(groups).items()]
-    if retrying:
+    if retrying != "0":
         url = visit.here(state="failing", waits_for="", after="")
-        parts.insert(0, html('<a class="bad" href="{}">Retrying <b>{:,}</b></a>', url, retrying))
+        parts.insert(0, html('<a class="bad" href="{}">Retrying <b>{}</b></a>', url, retrying))
     if unfinished:
         parts.append(html('<span class="soft">Only {:,} jobs of each queue were counted.</span>', shared_reads.SCAN))
     return html('<p id="waits" class="lead typed">{}</p>', join(parts, " · ")) if parts else Html()

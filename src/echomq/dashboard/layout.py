@@ -102,4 +102,4 @@ def _failures_badge(queues: Sequence[QueueInfo]) -> Html:
         count, meaning = sum(queue.dead + queue.failing for queue in queues), "dead or retrying"
     text = count_text(count, at_least=any(queue.failing_at_least for queue in queues))
     alarm = html(' class="alarm"' if any(queue.trouble for queue in queues) else "")
-    return html(' <small{}>{}<span class="out"> {}</span></small>', alarm, text, meaning) if count else Html()
+    return html(' <small{}>{}<span class="out"> {}</span></small>', alarm, text, meaning) if text != "0" else Html()

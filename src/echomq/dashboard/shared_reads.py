@@ -61,7 +61,8 @@ def serving(visit: Visit) -> Sequence[WorkerInfo]:
 
 def failed(visit: Visit, times: TimeRange, error: str | None = None) -> Failed:
     """Return the failures in groups. If there are many, return only the newest until the rest have been read."""
-    names, key = [queue.name for queue in queues(visit) if queue.dead or queue.failing], (visit.queue, times, error)
+    names = [queue.name for queue in queues(visit) if queue.dead or queue.failing or queue.failing_at_least]
+    key = (visit.queue, times, error)
 
     def read(scan: int) -> Plan[Failed]:
         groups, unfinished = yield from failures(names, times, scan, error)

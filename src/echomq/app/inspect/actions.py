@@ -21,6 +21,7 @@ from echomq.protocol.replies import Rescheduling, State
 from echomq.protocol.verbs import admin, jobs, lanes
 from echomq.protocol.verbs.admin import Cancellation
 from echomq.protocol.verbs.flow_notices import deliver_outbox
+from echomq.protocol.views import failing_jobs
 from echomq.protocol.views.handle_view import sleeps_or_receives
 from echomq.protocol.views.relatives import Place
 
@@ -102,17 +103,11 @@ def targets(
     if not places and query.places != ("completed",):
         state = query.places[0].replace("failing", "retrying")
         raise InvalidInputError(f"cannot {action} {state} jobs: {why_not}")
-    only_retrying = action == "promote" and places == ("failing",)
-    # Search the scheduled jobs too, because a queue tracks only 200 retrying jobs and an outage can cause more.
-    if only_retrying:
-        places = ("scheduled", "failing")
     search = Search(queues, replace(query, places=places), progress=progress)
     found: dict[tuple[str, str], State] = {}
     skipped: set[tuple[str, str]] = set()
     while search.next and len(found) < most:
         for job in (yield from search.take(most - len(found), SCAN)):
-            if only_retrying and (job.waits or not job.failures):
-                continue
             if action == "promote" and job.state is not State.SCHEDULED and job.due_ms is None:
                 continue
             if query.matches_only_by_wait(job):
@@ -120,6 +115,21 @@ def targets(
             elif job.id.startswith("JOB") and job.created_ms is not None:
                 found[job.queue, job.id] = job.state
     return Targets([FoundJob(queue, job_id, state) for (queue, job_id), state in found.items()], len(skipped))
+
+
+def missed_note(query: Query, action: Action, chosen: Sequence[FoundJob]) -> Plan[str]:
+    """After cancelling or removing retrying jobs, return a note if others match by now, or else "".
+
+    A job that has just failed is among those that its queue tracks, which a search reads first.
+    """
+    if action not in ("cancel", "remove") or query.places != ("failing",):
+        return ""
+    known = {job.id for job in chosen}
+    for queue in sorted({job.queue for job in chosen}):
+        found = yield from Search([queue], query).take(scan=failing_jobs.MOST)
+        if any(job.id not in known and not query.matches_only_by_wait(job) for job in found):
+            return f"queue {queue} has more retrying jobs, which failed meanwhile: pause it, and repeat the action"
+    return ""
 
 
 def remarks(action: Action, chosen: Sequence[FoundJob], scope: Scope) -> Plan[list[str]]:

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from echomq.app.inspect.error_parts import cause_of, common_line, line_of, pattern_of
-from echomq.app.inspect.overview import job_name
+from echomq.app.inspect.overview import job_name, overview
+from echomq.app.inspect.queues import LANE_SAMPLE
 from echomq.app.inspect.search import SCAN, Query, Search
 from echomq.app.inspect.time_range import TimeRange
 from echomq.identity.times import instant
@@ -15,7 +16,7 @@ from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError, is_cancellation
 from echomq.protocol.replies import State
-from echomq.protocol.views import failing_jobs, job_details, job_walk, queue_view
+from echomq.protocol.views import job_details, job_walk
 from echomq.protocol.views.job_view import JobView
 
 
@@ -61,23 +62,23 @@ def failures(
     """
     found: list[FailureInfo] = []
     unfinished: list[str] = []
-    answers = yield from together(or_refusal(one(job_walk.may_have_jobs(q, "dead", "failing"))) for q in queues)
+    places = ("dead", "failing", "scheduled", "pending", "lane")
+    answers = yield from together(or_refusal(one(job_walk.may_have_jobs(queue, *places))) for queue in queues)
     affected = [queue for queue, answer in zip(queues, answers, strict=True) if answer]
-    views = yield from together(or_refusal(one(queue_view.queue(queue))) for queue in affected)
-    for queue, seen in zip(affected, views, strict=True):
-        if isinstance(seen, ServerError):
+    views = yield from together(or_refusal(overview(queue, sample=LANE_SAMPLE)) for queue in affected)
+    for queue, summary in zip(affected, views, strict=True):
+        if isinstance(summary, ServerError):
             if len(queues) == 1:
-                raise seen
+                raise summary
             continue
-        overflows = seen.failing_entries >= failing_jobs.MOST
-        places = {"failing": seen.failing_entries, "scheduled": overflows, "dead": seen.dead}
-        dead = Query(("dead",), error=error, times=times, reverse=True)
-        others = {place: Query((place,), error=error, times=TimeRange(until=times.until)) for place in places}
-        searches = [Search([queue], dead if place == "dead" else others[place]) for place in places if places[place]]
-        jobs: dict[str, JobView] = {}
-        for search in searches:
-            jobs |= {job.id: job for job in (yield from search.take(scan=scan)) if _counts_as_failure(job)}
-        if more := any(search.next for search in searches):
+        retrying = Search([queue], Query(("failing",), error=error, times=TimeRange(until=times.until)))
+        dead = Search([queue], Query(("dead",), error=error, times=times, reverse=True))
+        # If the queue tracks all of its retrying jobs, stop after those, which the search reads first.
+        tracks_all = not summary.failing.at_least and summary.failing.jobs <= scan
+        read = yield from retrying.take(scan=summary.failing.jobs if tracks_all else scan)
+        read += yield from dead.take(scan=scan)
+        jobs = {job.id: job for job in read if _counts_as_failure(job)}
+        if more := bool(dead.next or (retrying.next and not tracks_all)):
             unfinished.append(queue)
         groups: dict[tuple[str | None, str], list[JobView]] = {}
         for job in jobs.values():
@@ -89,7 +90,7 @@ def failures(
             for job_id, runs in zip(alive, tries, strict=True)
             if not isinstance(runs, ServerError)
         }
-        found += [_summary(group, failed_ms, at_least=more or overflows) for group in groups.values()]
+        found += [_summary(group, failed_ms, at_least=more) for group in groups.values()]
     return sorted(found, key=_rank), unfinished
 
 

@@ -302,7 +302,7 @@ def overview(queue: str, *, seen: QueueView | None = None, sample: int | None = 
     elif found.lane_entries:
         samples = yield from _all_lanes(queue)
     in_lanes = yield from together(_backlog(queue, lane_sample) for lane_sample in samples)
-    failing = yield from failing_jobs.summary(queue, found.failing_entries)
+    failing = yield from failing_jobs.summary(queue, found, (backlog.due_ms for backlog in in_lanes))
     blocked = (yield blocked_schedules.read(queue)) if found.blocked_entries and not found.paused else ()
     result = QueueOverview(queue, found, tuple(in_lanes), estimated, failing, blocked_schedules=blocked)
     return replace(result, trouble=(yield from trouble_in(queue, found, failing, result.behind_retries)))

@@ -21,7 +21,7 @@ from echomq.protocol.keys import keys
 from echomq.protocol.views import job_view, job_walk, queue_view
 from echomq.protocol.views.job_view import JobView
 
-_SAMPLE: Final = 250
+LANE_SAMPLE: Final = 250
 """How many lanes to sample per `HoldReason` when estimating the jobs in a queue with very many lanes.
 
 If several such queues are read at once, this number is divided among them.
@@ -97,7 +97,7 @@ class QueueInfo:
     held_age: timedelta | None = None
     """How long the oldest `held` job has been due. `oldest_age` covers only those that could start."""
     failing_at_least: bool = False
-    """Whether more than `failing` jobs may be retrying, because a queue tracks only 200."""
+    """Whether more than `failing` jobs may be retrying, because a queue tracks only 200. `failing` can be 0 then."""
     trouble: str | None = None
     """A summary of the queue's failures in words, if ten or more jobs are affected.
 
@@ -119,7 +119,7 @@ def overviews(
     views = yield from together(or_refusal(one(queue_view.queue(queue, live_ms=live_ms))) for queue in queues)
     readable = {queue: seen for queue, seen in zip(queues, views, strict=True) if not isinstance(seen, ServerError)}
     large = sum(seen.lane_entries > MANY_LANES for seen in readable.values())
-    sample = None if exact or not large else max(_SAMPLE // large, _SMALLEST_SAMPLE)
+    sample = None if exact or not large else max(LANE_SAMPLE // large, _SMALLEST_SAMPLE)
     read = yield from together(or_refusal(overview(q, seen=seen, sample=sample)) for q, seen in readable.items())
     answers = [*zip(queues, views, strict=True), *zip(readable, read, strict=True)]
     broken = [(queue, str(answer)) for queue, answer in answers if isinstance(answer, ServerError)]
@@ -163,7 +163,7 @@ def queue_infos(queues: Sequence[str]) -> Plan[list[QueueInfo]]:
 
 def queue_info(queue: str) -> Plan[QueueInfo]:
     """Read one queue."""
-    summary = yield from overview(queue, sample=_SAMPLE)
+    summary = yield from overview(queue, sample=LANE_SAMPLE)
     return (yield from explained(replace(summary, server_full=(yield from is_full(keys(queue).base)))))
 
 

@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias
 
@@ -22,18 +23,26 @@ from echomq.app.inspect.text_search import has_text
 from echomq.app.inspect.time_range import ANY_TIME, TimeRange
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
-from echomq.protocol.composition import or_refusal, together
+from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import InvalidInputError, ServerError
 from echomq.protocol.replies import State
-from echomq.protocol.views import job_walk, lane_view
+from echomq.protocol.views import failing_jobs, job_walk, lane_view
 from echomq.protocol.views.job_view import SHORT, WHOLE, WHOLE_ERROR, Cut, JobView
 from echomq.protocol.views.job_walk import START, Batch, Mark
 
 PLACES: Final = ("active", "pending", "lane", "scheduled", "dead", "awaiting_children", "failing", "completed")
 """The sets of jobs ("places") that a search goes through in each queue, in order.
 
-`lane` holds the pending jobs that are in lanes. A search cursor stores an index into this tuple.
+`lane` holds the pending jobs that are in lanes. `failing` holds the up to 200 retrying jobs that a queue tracks.
 """
+
+_UNTRACKED: Final = ("scheduled", "pending", "lane", "active")
+"""The sets in which a search for retrying jobs looks, after `failing`, for those that the queue does not track.
+
+They are in the order in which a job passes through them, so that a job that becomes due meanwhile is still found.
+"""
+_ROUTE: Final = (*PLACES, *_UNTRACKED)
+"""Every set that a search may read in a queue, in order. A search cursor stores an index into this tuple."""
 
 _DEFAULT_PLACES: Final = PLACES[: PLACES.index("awaiting_children")]
 _COMPLETED: Final = PLACES.index("completed")
@@ -49,6 +58,8 @@ _STEP: Final = 25
 
 Such a call takes the server under a millisecond, or a few milliseconds if Lua's garbage collector runs.
 """
+_RETRYING_STEP: Final = 250
+"""How many jobs one call examines to find retrying ones. Skipping a job costs the server a tenth of reading it."""
 _QUEUES_AT_ONCE: Final = 100
 """How many queues are checked concurrently to find which of their job sets (pending, dead and so on) are not empty."""
 _MIN_COST: Final = 10
@@ -96,8 +107,9 @@ class Query:
 
     @property
     def filters(self) -> bool:
-        """Whether the query filters on a job's contents, and not only on its state."""
-        return bool(self.names or self.times or self.waits_for) or (self.error, self.text, self.lane_id) != (None,) * 3
+        """Whether the query filters on a job's contents, so that a search may examine many jobs to find a few."""
+        has_value = (self.error, self.text, self.lane_id) != (None,) * 3
+        return has_value or bool(self.names or self.times or self.waits_for) or "failing" in self.places
 
     @property
     def cut(self) -> Cut:
@@ -152,7 +164,8 @@ class Search:
             () if began_completed else sorted(queue for queue in queues if queue >= self._queue)
         )
         self._times_are_fixed = not query.times
-        self._occupied: dict[str, list[str]] = {}
+        self._occupied: dict[str, list[int]] = {}
+        self._tracked: dict[str, int] | None = None
         self._lane_ids: deque[str] | None = None
         self.looked_at = 0
 
@@ -177,7 +190,7 @@ class Search:
         while (yield from self._skip_empty()) and len(found) < most and self.looked_at < until and calls:
             calls -= 1
             count = min(_STEP, until - self.looked_at, _STEP if self._query.filters else most - len(found))
-            batch = yield from or_refusal(self._read(count))
+            batch = yield from or_refusal(self._read(count, until - self.looked_at))
             if isinstance(batch, ServerError):
                 if not self._skips_unreadable:
                     raise batch
@@ -192,6 +205,7 @@ class Search:
                 # and is removed only some time after it expires.
                 if (self._place != _COMPLETED or job.state is State.COMPLETED) and self._query.matches(job):
                     found.setdefault((job.queue, job.id), job)
+            self.looked_at += batch.skipped
             self._move_to(batch.next)
             if self._progress:
                 self._progress(self.looked_at)
@@ -207,21 +221,22 @@ class Search:
         elif mark is None:
             self._place, self._lane_id, self._lane_ids = self._place + 1, "", None
             if self._place == _COMPLETED:
-                self._place = len(PLACES)
+                self._place += 1
 
     def _skip_empty(self) -> Plan[bool]:
         """Advance the search to a set that may contain jobs. Return False if none is left."""
         while self._queues:
             if self._queue != self._queues[0]:
                 self._queue, self._place, self._lane_id, self._mark = self._queues[0], 0, "", START
+                self._tracked = None
             if self._queue not in self._occupied:
                 next_queues = list(islice(self._queues, _QUEUES_AT_ONCE))
                 self._occupied = dict(
                     zip(next_queues, (yield from together(map(self._occupied_in, next_queues))), strict=True)
                 )
-            if not 0 <= self._place < _COMPLETED:
+            if not 0 <= self._place < len(_ROUTE):
                 self._queues.popleft()
-            elif PLACES[self._place] in self._occupied[self._queue]:
+            elif self._place in self._occupied[self._queue]:
                 return True
             else:
                 self._move_to(None)
@@ -229,22 +244,29 @@ class Search:
             self._place, self._mark = _COMPLETED, START
         return self._has_completed_left
 
-    def _occupied_in(self, queue: str) -> Plan[list[str]]:
-        """Return those of a queue's sets (see `PLACES`) that the query covers and that may contain jobs.
+    def _occupied_in(self, queue: str) -> Plan[list[int]]:
+        """Return those of a queue's sets, as indexes into `_ROUTE`, that the query covers and that may contain jobs.
 
         If the server refuses a check, the unchecked sets are included, so that reading them reports the error.
         """
-        places = [place for place in self._query.places if place != "pending" or self._query.lane_id is None]
-        if self._query.waits_for:  # only scheduled jobs are in a wait
+        query = self._query
+        places = [place for place in query.places if place != "completed"]
+        if query.waits_for:  # only scheduled jobs are in a wait
             places = [place for place in places if place == "scheduled"]
+        untracked = [place for place in _UNTRACKED if "failing" in places and place not in places]
         with suppress(ServerError):
             for place in tuple(places):
-                if place not in ("awaiting_children", "completed") and not (yield job_walk.may_have_jobs(queue, place)):
+                if place != "awaiting_children" and not (yield job_walk.may_have_jobs(queue, place)):
                     places.remove(place)
-        return places
+            # Check these sets as one, because a retrying job that becomes due may move to a set that is empty now.
+            if untracked and not (yield job_walk.may_have_jobs(queue, *_UNTRACKED)):
+                untracked = []
+        indexes = [*map(PLACES.index, places), *(_ROUTE.index(place, len(PLACES)) for place in untracked)]
+        return [index for index in indexes if _ROUTE[index] != "pending" or query.lane_id is None]
 
-    def _read(self, count: int) -> Plan[Batch]:
-        queue, place, query = self._queue, PLACES[self._place], self._query
+    def _read(self, count: int, scan: int) -> Plan[Batch]:
+        """Read up to `count` jobs at the current position, examining at most `scan`."""
+        queue, place, query = self._queue, _ROUTE[self._place], self._query
         if place == "completed":
             if self._completed is None or self._completed.mark != self._mark:
                 self._completed = CompletedWalk(
@@ -253,11 +275,20 @@ class Search:
             return (yield from self._completed.read(count))
         if place == "lane" and self._lane_ids is None:
             self._enter_lanes([query.lane_id] if query.lane_id else (yield from lane_view.lane_ids(queue)))
-        return (
-            yield from job_walk.read(
-                queue, place, self._mark, count=count, lane_id=self._lane_id, reverse=query.reverse, cut=query.cut
+        read = partial(job_walk.read, queue, place, self._mark, count=count, lane_id=self._lane_id, cut=query.cut)
+        if place != "failing" and self._place < len(PLACES):
+            return (yield from read(reverse=query.reverse))
+        if self._tracked is None:
+            self._tracked = yield from one(failing_jobs.tracked(queue))
+        tracked = self._tracked
+        if place == "failing":
+            return (
+                yield from job_walk.read_tracked(
+                    queue, tracked, self._mark, count=count, reverse=query.reverse, cut=query.cut
+                )
             )
-        )
+        batch = yield from read(reverse=query.reverse, retrying_among=min(scan, _RETRYING_STEP))
+        return replace(batch, jobs=[(mark, job) for mark, job in batch.jobs if job.id not in tracked])
 
     def _enter_lanes(self, ids: Iterable[str]) -> None:
         """Start searching these lanes in id order, because their turn order changes with every claim."""

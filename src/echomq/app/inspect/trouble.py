@@ -27,7 +27,7 @@ It is enough to get the time of death, and to find the original cause at the end
 
 def count_text(count: int, *, at_least: bool) -> str:
     """Format a count, as `200+` if it is only a lower bound."""
-    return f"{count:,}{'+' if at_least and count else ''}"
+    return f"{count:,}{'+' if at_least else ''}"
 
 
 def trouble_in(queue: str, seen: QueueView, failing: FailingJobs, behind_retries: int) -> Plan[str | None]:
@@ -38,7 +38,7 @@ def trouble_in(queue: str, seen: QueueView, failing: FailingJobs, behind_retries
     if others + died < MANY:
         return None
     counts = {
-        f"{count_text(failing.jobs, at_least=failing.at_least)} retrying": failing.jobs,
+        f"{count_text(failing.jobs, at_least=failing.at_least)} retrying": bool(failing),
         f"{behind_retries:,} waiting behind a retry in ordered lanes": behind_retries,
         f"{count_text(died, at_least=at_least)} died in the last {_RECENT_MINUTES} minutes": died,
     }
@@ -50,10 +50,11 @@ def _recent_deaths(queue: str, seen: QueueView) -> Plan[tuple[int, bool]]:
     since_ms, listed = seen.now_ms - _RECENT_MINUTES * 60_000, 0
     with suppress(ServerError):  # the list of recent deaths is only a hint, so ignore an error in reading it
         listed = min((yield failing_jobs.died_after(queue, since_ms)), seen.dead)
+    has_dropped = (seen.died_dropped_ms or 0) > since_ms and listed < seen.dead
     if listed >= MANY:
-        return listed, listed == failing_jobs.MOST_DEATHS
+        return listed, has_dropped or listed == failing_jobs.MOST_DEATHS
     # Workers older than 0.5 don't add to the list of deaths, so the newest dead jobs are read too.
     newest = yield from job_walk.read(queue, "dead", count=MANY, reverse=True, cut=_BRIEF)
     deaths = (job for _, job in newest.jobs if not stems_from_cancellation(job.last_error))
     died = sum((job.dead_since_ms or 0) > since_ms for job in deaths)
-    return max(listed, died), died == MANY < seen.dead
+    return max(listed, died), has_dropped or died == MANY < seen.dead

@@ -29,7 +29,7 @@ def failures(
         int, typer.Option("--most", "--limit", "-n", metavar="N", parser=integer(1), help="How many to list.")
     ] = 50,
     scan: Annotated[
-        int, typer.Option("--scan", metavar="N", parser=integer(1), help="Look at each queue's newest N dead jobs.")
+        int, typer.Option("--scan", metavar="N", parser=integer(1), help="Look at N dead and N other jobs a queue.")
     ] = 10_000,
     url: Url = None,
     fence: Fence = None,
@@ -73,8 +73,8 @@ def failures(
     when = f"in the last {format_duration(since_ms)}" if recently else times
     dead, retrying = sum(failure.dead for failure in found), sum(failure.retrying for failure in found)
     output.line(
-        f"{len(shown):,} listed, of {counted(len(found), 'error')}; "
-        f"{counted(dead, 'job')} died {when}, {retrying:,} being retried"
+        f"{len(shown):,} listed, of {counted(len(found), 'error')}; {'at least ' if unfinished else ''}"
+        f"{counted(dead, 'job')} died {when}, {retrying:,}{'+' if unfinished else ''} being retried"
     )
     for warning in warnings:
         output.warn(warning)

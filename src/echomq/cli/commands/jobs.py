@@ -130,7 +130,7 @@ def jobs(
 
     Lists each queue's active jobs (by end of lease), then pending (by priority and age), scheduled (by run time)
     and dead jobs. Parents that wait for their children are found only with --state awaiting_children.
-    --state retrying lists up to 200 jobs that have failed and will run again, those that failed most often first.
+    --state retrying lists the jobs that have failed and will run again: up to 200 by most failures, then the rest.
     --state completed lists the jobs that have keep_info, newest first, for as long as their results are kept.
 
     A search goes on until it has found enough, or to the end. --since and --until go by when a job ended, or if it
@@ -292,6 +292,10 @@ def _change(
         remarks = conn.run(actions.remarks(action, chosen, chosen_app.scope()))
         confirm(" ".join([_ACTION_TEXTS[action][0].format(describe(chosen)), *remarks]), yes=False)
     done = conn.run(actions.apply(action, chosen, chosen_app.scope(), functions=chosen_app.functions()))
+    if len(chosen) == limit:
+        output.warn(f"the search stopped at --most {limit}, so more jobs may match")
+    elif missed := conn.run(actions.missed_note(query, action, chosen)):
+        output.warn(missed)
     return done, len(chosen) - done.done
 
 
@@ -334,6 +338,7 @@ def _list(
     json: bool,
 ) -> None:
     from echomq.app.inspect.queues import overviews, totals
+    from echomq.app.inspect.trouble import count_text
     from echomq.cli import job_rows, output, queue_rows
 
     read, broken = conn.run(overviews(queues, exact=queue is not None))
@@ -343,6 +348,12 @@ def _list(
     parts = {state: f"{sums[state]:,} {state}" for state in ("active", "pending", "scheduled", "dead")}
     if sums["lanes_waiting"]:
         parts["pending"] += f" ({sums['pending_in_lanes']:,} in {counted(sums['lanes_waiting'], 'lane')})"
+    if any(overview.estimated for overview in read):
+        parts["pending"] = f"about {parts['pending']}"
+    if "failing" in query.places:
+        retrying = [overview.failing for overview in read]
+        count = count_text(sum(each.jobs for each in retrying), at_least=any(each.at_least for each in retrying))
+        parts["retrying"] = f"{count} retrying"
     if sums["awaiting_children"]:
         parts["awaiting_children"] = f"{sums['awaiting_children']:,} awaiting children"
     kept = sum(overview.seen.completed_kept for overview in read)

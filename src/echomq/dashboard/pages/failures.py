@@ -17,6 +17,7 @@ from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import empty, link, number, short, table
 from echomq.identity.text import counted
+from echomq.protocol.views import blocked_schedules, failing_jobs
 
 _COLUMNS: Final = {
     "Job and error": "name",
@@ -38,17 +39,18 @@ class _Counts:
     def __init__(self, visit: Visit, only_newest: int | None) -> None:
         queues, read = shared_reads.queues(visit), only_newest or math.inf
         self._has_more_dead = {queue.name for queue in queues if queue.dead > read}
-        self._retrying_caps = {q.name: q.failing for q in queues if q.failing_at_least or q.failing > read}
+        self._has_more_retrying = {queue.name for queue in queues if queue.failing_at_least or queue.failing > read}
 
     def has_more_dead(self, group: FailureInfo) -> bool:
         return group.at_least and group.queue in self._has_more_dead
 
     def retrying(self, *groups: FailureInfo) -> str:
-        found, caps = Counter[str](), self._retrying_caps
+        found = Counter[str]()
         for group in groups:
             found[group.queue] += group.retrying
-        total = sum(min(count, caps.get(queue, count)) for queue, count in found.items())
-        return count_text(total, at_least=any(queue in caps for queue in found))
+        total = sum(min(count, failing_jobs.MOST) for count in found.values())
+        is_partial = any(group.at_least and group.queue in self._has_more_retrying for group in groups)
+        return count_text(total, at_least=is_partial or total < found.total())
 
 
 def page(visit: Visit) -> Page:
@@ -128,7 +130,8 @@ def blocked_notes(visit: Visit, queues: Sequence[QueueInfo], most: int = 3) -> l
             notes.append(page_parts.note(f"A schedule is blocked in {name}.", cause, bad=False))
     if len(notes) > most:
         more = counted(len(notes) - most, "more schedule or lane is", "more schedules or lanes are")
-        notes[most:] = [page_parts.note(f"{more} blocked.", bad=False)]
+        is_capped = any(len(queue.blocked_schedules) >= blocked_schedules.MAX_LISTED for queue in queues)
+        notes[most:] = [page_parts.note(f"{'At least ' if is_capped else ''}{more} blocked.", bad=False)]
     return notes
 
 
@@ -170,13 +173,13 @@ def _cells(visit: Visit, group: FailureInfo, chosen: dict[str, str], counts: _Co
 
 
 def _run_buttons(visit: Visit, group: FailureInfo, chosen: dict[str, str]) -> Html:
-    subject = f"{counted(group.retrying, 'retrying job')} of {short(group.name)}"
+    subject = f"{'at least ' if group.at_least else ''}{counted(group.retrying, 'retrying job')} of {short(group.name)}"
     now = page_parts.button(visit, "Run now", subject, "ask", "promote", **_retrying_filter(group, chosen))
     return (now if group.retrying else Html()) + _button(visit, "Run again", "retry", group, chosen)
 
 
 def _button(visit: Visit, text: str, do: str, group: FailureInfo, chosen: dict[str, str]) -> Html:
-    subject = f"{counted(group.dead, 'dead job')} of {short(group.name)}"
+    subject = f"{'at least ' if group.at_least else ''}{counted(group.dead, 'dead job')} of {short(group.name)}"
     return (
         page_parts.button(visit, text, subject, "ask", do, state="dead", **_filter(group, chosen))
         if group.dead

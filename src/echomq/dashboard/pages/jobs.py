@@ -7,6 +7,7 @@ from itertools import compress
 from typing import Final
 
 from echomq.app.inspect.completed import HOW_TO_KEEP, NONE_KEPT
+from echomq.app.inspect.trouble import count_text
 from echomq.app.inspect.waits import KINDS
 from echomq.app.inspect.why import without_utc
 from echomq.dashboard import job_leads, page_parts, shared_reads
@@ -59,7 +60,8 @@ _COLUMNS: Final = {
 def page(visit: Visit) -> Page:
     query = job_filter(visit)
     found, counts = listing(visit, query), _counts(visit)
-    body = _tabs(visit, counts) + page_parts.filter_form(
+    texts = _count_texts(visit, counts)
+    body = _tabs(visit, texts) + page_parts.filter_form(
         visit,
         field(visit, "text", "Text, or an argument as in order_id=17", style="wide"),
         field(visit, "queue", "Queue", visit.queues()),
@@ -70,7 +72,7 @@ def page(visit: Visit) -> Page:
         keep=("state", "failure", "error", "parent"),
     )
     body += join(_filter_notes(visit, query, counts["completed"])) + job_leads.by_id(visit, query.text)
-    body += job_leads.waits(visit, counts["failing"]) if visit.param("state") == "scheduled" else Html()
+    body += job_leads.waits(visit, texts["failing"]) if visit.param("state") == "scheduled" else Html()
     body += _search_progress(visit, query, found, counts) if found.searching else Html()
     needed = {"Pick": visit.request.may_write, "Lane": any(row.job.lane for row in found.rows)}
     shown = [needed.get(name, True) for name in _COLUMNS]
@@ -110,7 +112,8 @@ def _search_progress(visit: Visit, query: JobFilter, found: Listing, counts: dic
     The total is the number of jobs in the searched states, from the queues' counts. It is omitted if the search covers
     only some of those jobs, such as those of one lane.
     """
-    total = sum(counts.get(place, 0) for place in query.places)
+    places = ("scheduled", "pending", "active") if query.places == ("failing",) else query.places
+    total = sum(counts.get(place, 0) for place in places)
     is_part = visit.param("after") or query.lane_id or (query.times and "completed" in query.places)
     total = counts["scheduled"] if query.waits_for else total
     if is_part or total <= found.looked_at:
@@ -138,9 +141,18 @@ def _counts(visit: Visit) -> dict[str, int]:
     return {state: sum(getattr(queue, name) for queue in queues) for state, name in fields.items()}
 
 
-def _tabs(visit: Visit, counts: dict[str, int]) -> Html:
+def _count_texts(visit: Visit, counts: dict[str, int]) -> dict[str, str]:
+    """Format the counts, and mark those that are a lower bound or an estimate."""
+    queues, texts = shared_reads.queues(visit), {state: f"{count:,}" for state, count in counts.items()}
+    texts["failing"] = count_text(counts["failing"], at_least=any(queue.failing_at_least for queue in queues))
+    if any(queue.lanes_estimated for queue in queues):
+        texts["pending"] = f"about {texts['pending']}"
+    return texts
+
+
+def _tabs(visit: Visit, counts: dict[str, str]) -> Html:
     names = {"": html("All")}
-    names |= {state: html("{} <small>{:,}</small>", name, counts[state]) for state, name in _COUNTED.items()}
+    names |= {state: html("{} <small>{}</small>", name, counts[state]) for state, name in _COUNTED.items()}
     return page_parts.tabs(
         "States",
         ((visit.here(state=state, after=""), name, state == visit.param("state")) for state, name in names.items()),

@@ -16,7 +16,7 @@ from echomq.protocol.replies import as_int, as_list, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.views.queue_view import minted_ms
 
-_MAX_LISTED: Final = 200
+MAX_LISTED: Final = 200
 _ADVICE: Final = {
     "active": "is still running: if it hangs, cancel it or restart its worker, and give the job a timeout",
     "pending": "still waits to start: give the job a higher priority, or add workers",
@@ -55,4 +55,4 @@ def _decode(reply: Reply) -> tuple[BlockedSchedule, ...]:
 
 def read(queue: str) -> Call[tuple[BlockedSchedule, ...]]:
     """List up to 200 of a queue's blocked schedules."""
-    return Call("survey blocked", (keys(queue).metrics_blocked,), (_MAX_LISTED,), _decode, _VIEW_BLOCKED, subject=queue)
+    return Call("survey blocked", (keys(queue).metrics_blocked,), (MAX_LISTED,), _decode, _VIEW_BLOCKED, subject=queue)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeAlias
@@ -11,7 +12,7 @@ from echomq.protocol.keys import keys
 from echomq.protocol.replies import State, as_bytes, as_int, as_list, as_text
 from echomq.protocol.scanning import escaped, scan_page
 from echomq.protocol.scripts import script
-from echomq.protocol.views import failing_jobs, job_view
+from echomq.protocol.views import job_view
 from echomq.protocol.views.job_view import SHORT, Cut, JobView, listed_job
 
 Mark: TypeAlias = tuple[str, bytes]
@@ -34,6 +35,8 @@ class Batch:
 
     jobs: list[tuple[Mark, JobView]]
     next: Mark | None
+    skipped: int = 0
+    """How many other jobs the server examined and left out, because they are not retrying."""
 
 
 def may_have_jobs(queue: str, *places: str) -> Call[bool]:
@@ -61,35 +64,48 @@ def read(
     lane_id: str = "",
     reverse: bool = False,
     cut: Cut = SHORT,
+    retrying_among: int | None = None,
 ) -> Plan[Batch]:
-    """Read up to `count` jobs from the set `place`; fewer if they are large. `place="lane"` needs a `lane_id`."""
+    """Read up to `count` jobs from the set `place`; fewer if they are large. `place="lane"` needs a `lane_id`.
+
+    With `retrying_among`, examine up to that many jobs, and read only the retrying ones.
+    """
     if place == "awaiting_children":
         return (yield from _parents(queue, after, count, cut))
-    if place == "failing":
-        return (yield from _failing(queue, after, count, cut, reverse=reverse))
     k = keys(queue)
     key = k.lane(lane_id) if place == "lane" else k.schedule if place == "scheduled" else getattr(k, place)
-    args = (*cut, count, "reverse" if reverse else "", *after)
+    args = (*cut, count, "reverse" if reverse else "", *after, *([retrying_among] if retrying_among else []))
     batch: Batch = yield Call("survey jobs", (key,), args, partial(_batch, queue), _VIEW_JOBS_AFTER)
     return batch
 
 
 def _batch(queue: str, reply: Reply) -> Batch:
-    now_ms, more, *items = as_list(reply)
+    now_ms, last, examined, *items = as_list(reply)
     jobs = [
         ((as_text(score), as_bytes(as_list(job)[0])), listed_job(queue, as_int(now_ms), job))
         for score, job in zip(items[::2], items[1::2], strict=True)
     ]
-    return Batch(jobs, jobs[-1][0] if more else None)
+    position = as_list(last)
+    following = (as_text(position[0]), as_bytes(position[1])) if position else None
+    return Batch(jobs, following, as_int(examined) - len(jobs))
 
 
-def _failing(queue: str, after: Mark, count: int, cut: Cut, *, reverse: bool) -> Plan[Batch]:
-    """Read jobs that are being retried, those with the most failures first."""
-    ids: tuple[str, ...] = yield failing_jobs.ids(queue)
-    first = int(after[0]) if after[0].isdigit() else 0
-    found: list[JobView] = yield job_view.jobs(queue, (ids[::-1] if reverse else ids)[first : first + count], cut)
-    jobs = [((str(rank), b""), job) for rank, job in enumerate(found, first + 1) if job.failures]
-    return Batch(jobs, (str(first + count), b"") if first + count < len(ids) else None)
+def read_tracked(
+    queue: str, failures: Mapping[str, int], after: Mark, *, count: int, reverse: bool, cut: Cut
+) -> Plan[Batch]:
+    """Read up to `count` of the jobs that `failing_jobs.tracked` has returned, those with the most failures first."""
+    order = sorted(((n, job_id.encode()) for job_id, n in failures.items()), reverse=not reverse)
+    if after[1]:
+        last = float(after[0] or 0), after[1]
+        order = [key for key in order if (key > last if reverse else key < last)]
+    marks = [(str(n), job_id) for n, job_id in order[:count]]
+    found: list[JobView] = yield job_view.jobs(queue, [job_id.decode() for _, job_id in marks], cut)
+    jobs = [
+        (mark, job)
+        for mark, job in zip(marks, found, strict=True)
+        if job.failures and job.state is not State.DEAD and not job.waits
+    ]
+    return Batch(jobs, marks[-1] if len(order) > count else None)
 
 
 def _parents(queue: str, after: Mark, count: int, cut: Cut) -> Plan[Batch]:

@@ -101,6 +101,10 @@ class QueueView:
     """Whether `echomq copy` has begun to write the queue to this server, but has not finished."""
     due_maybe_held: int
     """The due scheduled jobs that a lane may hold back: all if any lane has a limit, rate or timed pause, else 0."""
+    failing_dropped_ms: int | None
+    """The latest due time of a retrying job that may have been dropped from `metrics:failing`, which is capped."""
+    died_dropped_ms: int | None
+    """The time of the latest death that was dropped from `metrics:died`, which is capped."""
 
     @property
     def schedules(self) -> int:
@@ -195,7 +199,7 @@ def _queue_view(reply: Reply) -> QueueView:
     items = as_list(reply)
     numbers = iter([as_int(item) for item in items[:17]])
     heads = iter([score_ms(item) for item in items[19:23]])
-    meta = pairs(items[35:])
+    meta = pairs(items[37:])
     return QueueView(
         now_ms=next(numbers),
         pending=next(numbers),
@@ -232,6 +236,8 @@ def _queue_view(reply: Reply) -> QueueView:
         workers_not_loaded=bool(as_int(items[32])),
         is_incomplete_copy=bool(as_int(items[33])),
         due_maybe_held=as_int(items[34]),
+        failing_dropped_ms=score_ms(items[35]),
+        died_dropped_ms=score_ms(items[36]),
         paused="paused" in meta,
         settings=_settings(meta),
     )

@@ -42,7 +42,7 @@ if row[3] and row[4] then withdraw(row[3], row[4]) end
 for queue, parent in further_parents(row[9]) do withdraw(queue, parent) end
 redis.call('ZREM', base .. 'dead', id)
 best_effort('ZREM', base .. 'metrics:died', id)
-redis.call('HDEL', row_of(id), 'last_error', 'stalled', 'failures', 'died_ms', 'cancel')
+redis.call('HDEL', row_of(id), 'last_error', 'stalled', 'failures', 'recovered', 'died_ms', 'cancel')
 drop_expiry(id)
 if taken and taken ~= id then
   redis.call('HDEL', row_of(id), 'dedup')

@@ -24,5 +24,8 @@ note_reached(id, entry)
 note_run_times(id, 'W', now)
 redis.call('HSET', KEYS[1], 'waits', entry)
 redis.call('HDEL', KEYS[1], 'stalled', 'stalled_alone')
+-- A job that reaches a wait has recovered from its failures so far. It is not retrying until it fails again.
+local failures = redis.call('HGET', KEYS[1], 'failures')
+if failures then redis.call('HSET', KEYS[1], 'recovered', failures) end
 best_effort('ZREM', base .. 'metrics:failing', id)
 return 1

@@ -3,8 +3,9 @@
 -- KEYS[1] -> the set of one job state, or completed
 -- ARGV[1], ARGV[2] -> how many bytes of a long value, and of the error, to return   ARGV[3] -> the most jobs
 -- ARGV[4] -> `reverse` or ''   ARGV[5], ARGV[6] -> score and id of the position; '' for the beginning
--- returns now ms, 1 if more follow or 0, then each job's score and its describe_job result. It stops early once it has
---   read a megabyte
+-- ARGV[7] -> optional: return only retrying jobs, and examine at most this many jobs to find them
+-- returns now ms; the score and id of the last job examined, or an empty list if no more follow; how many jobs were
+--   examined; then each job's score and its describe_job result. It stops early once it has read a megabyte
 -- @include now
 -- @include describe_job
 -- @include collect_garbage
@@ -20,6 +21,11 @@ local function is_below(member)
   return not reverse
 end
 
+local function is_retrying(job_id)
+  local row = read_row(job_id, 'failures', 'recovered', 'waits')
+  return row and (tonumber(row[1] or nil) or 0) > 0 and row[1] ~= row[2] and not row[3]
+end
+
 local first = 0
 if score ~= '' then
   local low, high = redis.call('ZCOUNT', place, '-inf', '(' .. score), redis.call('ZCOUNT', place, '-inf', score)
@@ -29,14 +35,19 @@ if score ~= '' then
   end
   first = reverse and size - low or low
 end
-local found = redis.call(reverse and 'ZREVRANGE' or 'ZRANGE', place, first, first + ARGV[3] - 1, 'WITHSCORES')
-collect_garbage(#found * 4)
-local out, bytes = { now, 0 }, 0
+local most, window = tonumber(ARGV[3]), ARGV[7]
+local found = redis.call(reverse and 'ZREVRANGE' or 'ZRANGE', place, first, first + (window or most) - 1, 'WITHSCORES')
+collect_garbage(math.min(#found, 2 * most) * 4)
+local out, examined, bytes = { now, {}, 0 }, 0, 0
 for i = 1, #found, 2 do
-  local job, weight = describe_job(found[i], tonumber(ARGV[1]), tonumber(ARGV[2]), place == base .. 'completed')
-  out[i + 2], out[i + 3] = found[i + 1], job
-  first, bytes = first + 1, bytes + weight
-  if bytes > 1000000 then break end
+  examined = examined + 1
+  if not window or is_retrying(found[i]) then
+    local job, weight = describe_job(found[i], tonumber(ARGV[1]), tonumber(ARGV[2]), place == base .. 'completed')
+    out[#out + 1], out[#out + 2] = found[i + 1], job
+    most, bytes = most - 1, bytes + weight
+    if most == 0 or bytes > 1000000 then break end
+  end
 end
-out[2] = first < size and 1 or 0
+if first + examined < size then out[2] = { found[2 * examined], found[2 * examined - 1] } end
+out[3] = examined
 return out

@@ -11,8 +11,9 @@
 --   ''; the size of metrics:failing; head_times of pending; 1 if every live worker is stuck; the size of flow:parents;
 --   the unexpired entries of completed:ends; the cancelled count; the due entries of metrics:blocked; the number of due
 --   jobs and schedules; the number of flows and callbacks that a worker must finish; 1 if every live worker has a load
---   problem; 1 if the queue is an incomplete copy; the number of due jobs, or 0 if glimit is empty; then field,
---   value ... of meta. Here cron includes plans.
+--   problem; 1 if the queue is an incomplete copy; the number of due jobs, or 0 if glimit is empty; the highest
+--   score that metrics:failing may have dropped, and the same for metrics:died, or ''; then field, value ... of meta.
+--   Here cron includes plans.
 -- @include now
 -- @include key_prefix
 -- @include best_effort
@@ -94,5 +95,11 @@ add(due_in('flow:backup') + (best_effort('LLEN', base .. 'flow:adding') or 0) + 
 add(none_loaded and 1 or 0)
 add(redis.call('EXISTS', base .. 'copying'))
 add(limited_lanes > 0 and due_jobs or 0)
+local dropped = redis.call('HMGET', base .. 'metrics:failed', 'failing_dropped', 'died_dropped')
+-- Clients before 0.6 don't record what they drop. If metrics:failing is full, that was at most its lowest score.
+local lowest = (best_effort('ZRANGE', base .. 'metrics:failing', -200, -200, 'WITHSCORES') or {})[2]
+if lowest and tonumber(lowest) > (tonumber(dropped[1] or nil) or 0) then dropped[1] = lowest end
+add(dropped[1] or '')
+add(dropped[2] or '')
 for _, each in ipairs(redis.call('HGETALL', base .. 'meta')) do add(each) end
 return out

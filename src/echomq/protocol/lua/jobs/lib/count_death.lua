@@ -3,6 +3,7 @@
 -- @include now
 -- @include key_prefix
 -- @include best_effort
+-- @include trim_hint
 
 local function count_death(id, reason)
   best_effort('HINCRBY', base .. 'metrics:failed', 'count', 1)
@@ -16,7 +17,7 @@ local function count_death(id, reason)
   if string.match(reason, '^cancelled', cause_at) then
     best_effort('HINCRBY', base .. 'metrics:failed', 'cancelled', 1)
   elseif best_effort('ZADD', died, now, id) then
-    redis.call('ZREMRANGEBYRANK', died, 0, -most - 1)
+    trim_hint('died', most)
     redis.call('PEXPIRE', died, keep_ms)
   end
 end
