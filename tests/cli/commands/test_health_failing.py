@@ -59,8 +59,14 @@ def test_job_counts_as_failing_until_it_completes_dies_or_is_removed(run_cli: An
     assert failing(run_cli) == 0
 
 
-def test_at_most_200_failing_jobs_are_tracked_per_queue(run_cli: Any, shop: Any) -> None:
+def test_at_most_200_failing_jobs_are_tracked_but_commands_reach_all(run_cli: Any, shop: Any) -> None:
     for _ in range(205):
         fail(shop, shop.hold())
     assert "200+ retrying" in run_cli("health").out
     assert shop.raw.execute("ZCARD", shop.keys.base + "metrics:failing") == 200
+    cancel = ("jobs", shop.queue, "--state", "retrying", "--cancel", "--yes")
+    assert "so more jobs may match" in run_cli(*cancel, "--most", "200").err
+    assert "0+ retrying" in run_cli("queues").out
+    assert "5 being retried" in run_cli("failures").out
+    assert "5 jobs cancelled" in run_cli(*cancel).out
+    assert "retrying" not in run_cli("queues").out

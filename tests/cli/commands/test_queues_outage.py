@@ -5,7 +5,10 @@ from __future__ import annotations
 import json
 import re
 
+from echomq import EchoMQ
+from echomq.protocol.keys import keys
 from support import shop as made_up
+from support.pages import show
 
 
 def test_queues_and_schedules_commands_report_failing_jobs_while_health_exits_0(server, run_cli):
@@ -22,3 +25,16 @@ def test_queues_and_schedules_commands_report_failing_jobs_while_health_exits_0(
         assert re.search(r", retrying: JOB\w+\nskipped: +\d+ run", run_cli("schedules", "mail", "receipts").out)
         (receipts,) = json.loads(run_cli("schedules", "mail", "receipts", "--json").out)["schedules"]
         assert (receipts["last_retrying"], receipts["last_died"]) == (True, False)
+
+
+def test_blocked_schedules_beyond_those_listed_are_counted(server, queue, run_cli):
+    with EchoMQ(server.url, default_queue=queue) as mq:
+        poll, execute = mq.job(name="poll")(lambda: None), mq.connection().execute
+        blocker = poll.enqueue()
+        for number in range(201):
+            poll.cron("0 0 1 1 *", name=f"s{number}").register()
+            (record,) = execute("KEYS", f"{keys(queue).base}*:s{number}")
+            execute("HSET", record, "blocked_by", blocker.id)
+            execute("ZADD", keys(queue).metrics_blocked, 0, f"s{number}")
+        assert "197+ more schedules are blocked" in run_cli("queues").out
+        assert "At least 197 more schedules or lanes are blocked" in show(mq, "").text

@@ -106,7 +106,7 @@ class QueueInfo:
     behind_retries: int = 0
     """The jobs in ordered lanes that wait for the retry of an earlier job."""
     blocked_schedules: tuple[str, ...] = ()
-    """The cause and remedy, in words, for each schedule that keeps skipping runs because one job is unfinished."""
+    """The cause and remedy, in words, for up to 200 schedules that keep skipping runs behind an unfinished job."""
 
 
 def overviews(

@@ -73,8 +73,9 @@ def failures(
     when = f"in the last {format_duration(since_ms)}" if recently else times
     dead, retrying = sum(failure.dead for failure in found), sum(failure.retrying for failure in found)
     output.line(
-        f"{len(shown):,} listed, of {counted(len(found), 'error')}; {'at least ' if unfinished else ''}"
-        f"{counted(dead, 'job')} died {when}, {retrying:,}{'+' if unfinished else ''} being retried"
+        f"{len(shown):,} listed, of {counted(len(found), 'error')}; "
+        f"{counted(dead, 'job')} died {when}, {retrying:,} being retried"
+        + (", among the jobs looked at" if unfinished else "")
     )
     for warning in warnings:
         output.warn(warning)

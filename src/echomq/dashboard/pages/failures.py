@@ -67,6 +67,9 @@ def page(visit: Visit) -> Page:
         partly = html(' <span id="searching">So far only the newest {:,} of each queue were read.</span>', only_newest)
     elif only_newest:
         everything = link(visit.url("jobs", state="dead", queue=visit.queue, **chosen), "Search all dead jobs")
+        if any(queue.failing_at_least for queue in shared_reads.queues(visit)):
+            url = visit.url("jobs", state="failing", queue=visit.queue, **chosen | {"since": ""})
+            everything += html(" · {}", link(url, "Search all retrying jobs"))
         partly = html(" Only the newest {:,} of each queue were read. {}", only_newest, everything)
     if not groups:
         nothing = html('<p class="empty">{}</p>', partly or "No failed job was found.")
