@@ -59,7 +59,7 @@ _STEP: Final = 25
 Such a call takes the server under a millisecond, or a few milliseconds if Lua's garbage collector runs.
 """
 _RETRYING_STEP: Final = 100
-"""How many jobs one call examines to find retrying ones. Skipping a job costs the server about a fifth of reading it."""
+"""How many jobs one call examines to find retrying ones. Skipping a job costs about a fifth of reading it."""
 _QUEUES_AT_ONCE: Final = 100
 """How many queues are checked concurrently to find which of their job sets (pending, dead and so on) are not empty."""
 _MIN_COST: Final = 10

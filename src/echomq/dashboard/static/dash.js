@@ -49,6 +49,14 @@
     setTimeout(tick, unfinished ? SOON_MS : EVERY_MS);
   }
 
+  // An action on very many jobs can take a minute, so its button shows that the request is under way.
+  document.addEventListener("submit", ({ target, submitter }) => {
+    if (target.method !== "post" || !submitter) return;
+    const mark = (on) => ["data-working", "data-keep"].forEach((name) => submitter.toggleAttribute(name, on));
+    const timer = setTimeout(mark, SOON_MS, true);
+    addEventListener("pagehide", () => { clearTimeout(timer); mark(false); }, { once: true });
+  });
+
   // Times in the filter are entered in the reader's zone, the same zone in which they are shown.
   for (const zone of main.querySelectorAll(".filter [name=tz]")) zone.value ||= Intl.DateTimeFormat().resolvedOptions().timeZone;
   localize(main);
