@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from echomq.app.inspect.error_parts import cause_of, common_line, line_of, pattern_of
-from echomq.app.inspect.overview import job_name, overview
-from echomq.app.inspect.queues import LANE_SAMPLE
+from echomq.app.inspect.overview import job_name
+from echomq.app.inspect.queues import sampled_overview
 from echomq.app.inspect.search import SCAN, Query, Search
 from echomq.app.inspect.time_range import TimeRange
 from echomq.identity.times import instant
@@ -65,7 +65,7 @@ def failures(
     places = ("dead", "failing", "scheduled", "pending", "lane")
     answers = yield from together(or_refusal(one(job_walk.may_have_jobs(queue, *places))) for queue in queues)
     affected = [queue for queue, answer in zip(queues, answers, strict=True) if answer]
-    views = yield from together(or_refusal(overview(queue, sample=LANE_SAMPLE)) for queue in affected)
+    views = yield from together(or_refusal(sampled_overview(queue)) for queue in affected)
     for queue, summary in zip(affected, views, strict=True):
         if isinstance(summary, ServerError):
             if len(queues) == 1:

@@ -21,7 +21,7 @@ from echomq.protocol.keys import keys
 from echomq.protocol.views import job_view, job_walk, queue_view
 from echomq.protocol.views.job_view import JobView
 
-LANE_SAMPLE: Final = 250
+_SAMPLE: Final = 250
 """How many lanes to sample per `HoldReason` when estimating the jobs in a queue with very many lanes.
 
 If several such queues are read at once, this number is divided among them.
@@ -119,7 +119,7 @@ def overviews(
     views = yield from together(or_refusal(one(queue_view.queue(queue, live_ms=live_ms))) for queue in queues)
     readable = {queue: seen for queue, seen in zip(queues, views, strict=True) if not isinstance(seen, ServerError)}
     large = sum(seen.lane_entries > MANY_LANES for seen in readable.values())
-    sample = None if exact or not large else max(LANE_SAMPLE // large, _SMALLEST_SAMPLE)
+    sample = None if exact or not large else max(_SAMPLE // large, _SMALLEST_SAMPLE)
     read = yield from together(or_refusal(overview(q, seen=seen, sample=sample)) for q, seen in readable.items())
     answers = [*zip(queues, views, strict=True), *zip(readable, read, strict=True)]
     broken = [(queue, str(answer)) for queue, answer in answers if isinstance(answer, ServerError)]
@@ -161,9 +161,14 @@ def queue_infos(queues: Sequence[str]) -> Plan[list[QueueInfo]]:
     return sorted(infos, key=lambda info: info.name)
 
 
+def sampled_overview(queue: str) -> Plan[QueueOverview]:
+    """Summarize one queue, from a sample of its lanes if it has very many."""
+    return overview(queue, sample=_SAMPLE)
+
+
 def queue_info(queue: str) -> Plan[QueueInfo]:
     """Read one queue."""
-    summary = yield from overview(queue, sample=LANE_SAMPLE)
+    summary = yield from sampled_overview(queue)
     return (yield from explained(replace(summary, server_full=(yield from is_full(keys(queue).base)))))
 
 
