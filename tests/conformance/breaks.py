@@ -25,6 +25,7 @@ class Break:
 
 BREAKS = [
     Break("items ask for the token", ("output_put",), r"'attempts'\) ~= token", "'attempts') == 0", {"output"}),
+    Break("a live job keeps its own id", ("purge_own_ids",), r" and not id_is_taken\(id\)", "", {"purge_results"}),
     Break("a step asks for the token", ("memo_put",), r"if row\[1\] ~= token then", "if false then", {"memo_fence"}),
     Break("a wait sees what came meanwhile", ("suspend",), r"has_come and now or", "", {"signal", "gather"}),
     Break(

@@ -23,6 +23,7 @@ from echomq.prometheus import Collector
 from echomq.runtime import Pump
 from support.apps import burst
 from support.examples import ROOT
+from support.schedule_scenes import age_blockage
 from support.servers import Server, free_port, wait_until
 from support.subprocesses import Process
 from support.web import over_http
@@ -150,7 +151,7 @@ def scraping(exporter: str, folder: Path) -> Iterator[Callable[..., Any]]:
 
 async def fire_until_blocked(mq: EchoMQ, queue: str) -> None:
     async with Pump(mq.connection_factory(), queue):
-        await asyncio.to_thread(wait_until, lambda: mq.queue(queue).info().blocked_schedules)
+        await asyncio.to_thread(age_blockage, mq, queue, "often", minutes=5)
 
 
 def filled_in(query: str) -> str:

@@ -32,6 +32,7 @@ from echomq.protocol.verbs import (
 from echomq.protocol.verbs.admin import purge_dead
 from echomq.protocol.verbs.flows import Node, OnDeath
 from echomq.protocol.verbs.jobs import complete_and_claim
+from echomq.protocol.verbs.result_purge import purge_own_ids, purge_results
 from echomq.protocol.verbs.run_notes import RunNote, record_run_info
 from support.call_runner import Scene
 from support.job_scenes import A, dead, enqueue, in_lane, later, make_active
@@ -48,6 +49,13 @@ def _active_jobs(scene: Scene, count: int = 2) -> list[str]:
     ids = enqueue(scene, count + 1)[:count]
     scene.run(jobs.claim_many(scene.queue, count))
     return ids
+
+
+def _completed_with_own_id(scene: Scene) -> str:
+    job_id = scene.run(admission.admit(scene.queue, scene.mint(), b"p", own_id="o")).id
+    scene.run(jobs.claim(scene.queue))
+    scene.run(jobs.complete(scene.queue, job_id, 1, result=b"r", result_ttl_ms=HOUR))
+    return job_id
 
 
 def _lapsed(scene: Scene) -> list[str]:
@@ -441,6 +449,10 @@ QUEUES: dict[str, Verb] = {
     "cancel job of a lane": lambda s: admin.cancel_job(s.queue, _limited(s)),
     "cancel in hand": lambda s: admin.cancel_job(s.queue, _active_jobs(s)[0]),
     "purge": lambda s: purge_dead(s.queue, [dead(s), dead(s)]),
+    "purge results": lambda s: purge_results(s.queue, [_completed_with_own_id(s)]),
+    "purge own ids": lambda s: _then(
+        s.run(purge_results(s.queue, [_completed_with_own_id(s)])), lambda: purge_own_ids(s.queue, ["o"])
+    ),
     "retain": lambda s: _then(
         (dead(s), s.run(admin.set_retention(s.queue, dead_max=0, dead_age_ms=HOUR))), lambda: admin.retain(s.queue)
     ),

@@ -174,7 +174,7 @@ def _verdict(overview: QueueOverview, late_ms: int) -> Verdict:
     notes = (
         _how_served(overview, found[0] if found else None),
         f"{SERVER_FULL}; {_FULL_ADVICE}" if QueueProblem.SERVER_FULL in found else None,
-        failing_note(overview) if overview.failing.jobs else None,
+        failing_note(overview) if overview.failing else None,
         overview.dead_warning,
         copy_warning(overview.queue) if overview.seen.is_incomplete_copy else None,
     )

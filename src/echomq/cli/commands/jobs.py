@@ -139,6 +139,8 @@ def jobs(
     --retry, --now, --cancel and --remove search to the end, and say how many jobs match before they change any.
     A retry takes along the dead children and parents of a job's flow.
     With --lane and no --state, --cancel and --remove touch only the jobs that wait in the lane.
+    With --state completed and no other state, --remove deletes results: all of them, or with a filter those of
+    the matching jobs that have keep_info.
 
     Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue.
 
@@ -154,12 +156,15 @@ def jobs(
       echomq jobs --state retrying --now
       echomq jobs --waits-for signal:paid
       echomq jobs --name tasks.send --cancel
+      echomq jobs mail --state completed --remove
     """
+    from echomq.app.inspect.actions import Outcome
     from echomq.app.inspect.arguments import ValueWriter
     from echomq.app.inspect.lanes import id_of_lane
     from echomq.app.inspect.search import Query, Search, places_of
     from echomq.app.inspect.waits import checked_wait
     from echomq.cli import output
+    from echomq.cli.result_removal import remove_results
 
     flags = {"--retry": retry, "--now": now, "--cancel": cancel, "--remove": remove, "--send-again": send_again}
     flag = chosen_action({**flags, "--page": after})
@@ -168,8 +173,8 @@ def jobs(
         require_yes(json=json, yes=yes)
     places = places_of(state or (["lane"] if lane is not None and (cancel or remove) else []))
     lane_id = None if lane is None else id_of_lane(lane)
-    if action not in (None, "resend") and places == ("completed",):
-        raise InvalidInputError(f"{flag} does not apply to completed jobs: they expire, and --send-again copies them")
+    if action not in (None, "resend", "remove") and places == ("completed",):
+        raise InvalidInputError(f"{flag} does not apply to completed jobs: only --send-again and --remove do")
     names, times = () if name is None else (name,), chosen_times(since, until, tz)
     writer, wait = ValueWriter(chosen_app.functions()), checked_wait("--waits-for", waits_for)
     query = Query(
@@ -177,6 +182,11 @@ def jobs(
     )
     with connected(url, fence, wire, mints=send_again) as conn:
         queues = known_queues(conn, [queue] if queue else [])
+        if action == "remove" and places == ("completed",):
+            deleted, expired = remove_results(conn, queues, query, limit, yes=yes)
+            sentence = f"{counted(deleted, 'result')} removed"
+            _report(queue, "removed", sentence, Outcome(deleted), expired, "had expired", json=json)
+            return
         if action:
             done, left = _change(
                 conn, queues, query, action, limit, lambda chosen: _describe_by_state(chosen, query), yes=yes

@@ -118,8 +118,10 @@ def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:
             if held
             else "Nothing is stuck."
         )
-        few = html('<span class="bad">{} retrying.</span> ', counted(retrying, "job is", "jobs are"))
-        notes.append(html('<p class="lead">{}{}</p>', few if retrying else None, text))
+        at_least = any(queue.failing_at_least for queue in queues)
+        count = f"{retrying:,}+ jobs are" if at_least else counted(retrying, "job is", "jobs are")
+        few = html('<span class="bad">{} retrying.</span> ', count)
+        notes.append(html('<p class="lead">{}{}</p>', few if retrying or at_least else None, text))
     piles = [queue.dead_warning for queue in queues if queue.dead_warning][:_MAX_NOTES]
     return join([*notes, *(page_parts.note("Dead jobs pile up.", cut(warning, 400), bad=False) for warning in piles)])
 

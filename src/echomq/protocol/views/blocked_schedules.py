@@ -1,6 +1,6 @@
 """Read the schedules that can't enqueue their next run, because an earlier job is unfinished (protocol §9).
 
-A schedule counts as blocked once this has lasted for four scheduled times, or for an hour.
+A schedule counts as blocked once this has lasted for four scheduled times and five minutes, or for an hour.
 """
 
 from __future__ import annotations
