@@ -278,8 +278,13 @@ def coming(queue: str, after_ms: int, until_ms: int, *, skip: int, limit: int) -
     """Return how many schedules in `cron` and `plans` are due in a time range, and a page of them."""
 
     def decode(reply: Reply) -> tuple[int, tuple[CronDue, ...]]:
-        total, page = as_list(reply)
-        return as_int(total), _cron_dues(page)
+        items, start = as_list(reply), 1
+        page: list[Reply] = []
+        while start < len(items):
+            end = start + 3 + as_int(items[start + 2])
+            page.append([items[start], items[start + 1], items[start + 3 : end]])
+            start = end
+        return as_int(items[0]), _cron_dues(page)
 
     return Call("coming", (keys(queue).cron,), (after_ms, until_ms, skip, limit), decode, _COMING, subject=queue)
 
