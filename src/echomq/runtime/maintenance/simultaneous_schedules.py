@@ -16,14 +16,19 @@ from typing import Final
 
 from echomq.protocol.verbs import cron
 from echomq.protocol.verbs.cron import CronDue
-from echomq.runtime.maintenance.prepared_fires import PER_CALL
 from echomq.wire import AsyncConnector
 
 MAX_IN_ORDER: Final = 200
 """Up to this many schedules with the same due time are fired in the order of their names."""
 
-_PAGES_PER_TURN: Final = MAX_IN_ORDER // PER_CALL
-_PAGE_S: Final = 0.02
+_PER_PAGE: Final = 40
+"""A worker with the default concurrency can start about 30 short jobs for each page.
+
+With smaller pages its claims would often find the queue empty, which costs the server more.
+"""
+
+_PAGES_PER_TURN: Final = MAX_IN_ORDER // _PER_PAGE
+_PAGE_S: Final = 0.04
 """How long reading and firing a page should take at most.
 
 Reading one page at a time lets jobs start between the pages. But busy jobs or a distant server then slow the firing
@@ -57,11 +62,11 @@ class SimultaneousSchedules:
         span, count, pages_read = self._span, self._count, 0
         self._count = 0
         while count > MAX_IN_ORDER and pages_read < _PAGES_PER_TURN:
-            began, size = monotonic(), self._pages_per_read * PER_CALL
+            began, size = monotonic(), self._pages_per_read * _PER_PAGE
             first = SystemRandom().randrange(count - size + 1)
-            skips = range(first, first + size, PER_CALL)
+            skips = range(first, first + size, _PER_PAGE)
             dues: list[CronDue] = []
-            for page in await conn.run_many([cron.coming(self._queue, *span, skip=n, limit=PER_CALL) for n in skips]):
+            for page in await conn.run_many([cron.coming(self._queue, *span, skip=n, limit=_PER_PAGE) for n in skips]):
                 if not isinstance(page, tuple):
                     raise page
                 count = page[0] - size

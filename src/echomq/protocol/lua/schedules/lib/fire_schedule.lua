@@ -55,7 +55,7 @@ local function admit(id, payload, record)
     occurrence_options(record)
   end
   if record.group or record.dedup or record.options then return admit_job(id, payload, record) end
-  new_job(id, payload, record)
+  new_job(id, payload, record.priority and record)
   owed_wakes = owed_wakes + 1
   return 1
 end
