@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from dataclasses import replace
+from random import Random
 from typing import Any
 
 import pytest
@@ -15,7 +16,7 @@ from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleRecords
 from echomq.protocol.verbs import cron
 from echomq.runtime.maintenance import schedule_runner, simultaneous_schedules
 from echomq.runtime.maintenance.schedule_runner import PER_READ, ScheduleRunner
-from echomq.runtime.maintenance.simultaneous_schedules import MAX_IN_ORDER
+from echomq.runtime.maintenance.simultaneous_schedules import PER_TURN
 from echomq.runtime.standalone.pump import advance
 from echomq.wire import AsyncConnector, aconnect
 from support.consumer_scene import ConsumerScene
@@ -60,7 +61,8 @@ def built(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 async def test_four_runners_share_the_schedules_and_fire_each_once(
     scene: ConsumerScene, built: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(simultaneous_schedules, "_PAGE_S", 3_600)
+    seeded = Random(1)
+    monkeypatch.setattr(simultaneous_schedules, "SystemRandom", lambda: seeded)
     async with aconnect(scene.server.url) as conn:
         await put_many(conn, scene.queue, scene.raw.now_ms(), range(2_000), overlap="skip")
         await asyncio.gather(*(fire_all(conn, scene.queue) for _ in range(4)))
@@ -70,7 +72,7 @@ async def test_four_runners_share_the_schedules_and_fire_each_once(
 
 async def test_up_to_200_schedules_and_those_of_different_times_keep_their_order(scene: ConsumerScene) -> None:
     async with aconnect(scene.server.url) as conn:
-        now_ms, later = scene.raw.now_ms(), range(MANY, MANY + MAX_IN_ORDER)
+        now_ms, later = scene.raw.now_ms(), range(MANY, MANY + PER_TURN)
         await put_many(conn, scene.queue, now_ms - 1, range(MANY), overlap="skip")
         await put_many(conn, scene.queue, now_ms, later, overlap="skip")
         await fire_all(conn, scene.queue)
@@ -106,7 +108,7 @@ async def test_older_schedule_that_cannot_fire_does_not_prevent_the_sharing(scen
 
 
 @pytest.mark.parametrize("deployment", ["server", pytest.param("cluster", marks=pytest.mark.slow)])
-async def test_burst_worker_runs_jobs_between_the_pages_and_ends_only_after_the_last(
+async def test_burst_worker_runs_jobs_between_the_turns_and_ends_only_after_the_last(
     deployment: str, queue: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     url, numbers, has_run = request.getfixturevalue(deployment).url, [], asyncio.Event()

@@ -36,6 +36,9 @@ CALLBACK_BEATS: Final = 10
 SIGN_OFF_S: Final = 2.0
 """The timeout for each of the final steps that a loop performs when it stops."""
 
+_MAX_FIRING_PAUSE_S: Final = 0.05
+"""The longest pause between two steps of firing simultaneous schedules. Delayed jobs that come due wait for it too."""
+
 
 class Chore(Enum):
     """The names of the chores."""
@@ -217,10 +220,12 @@ class Chores:
     async def _fire_simultaneous(
         self, schedules: ScheduleRunner, timer: DueTimer, on_moved: Callable[[], None], conn: AsyncConnector
     ) -> None:
-        """Fire schedules while the consumer runs their jobs. The resumed timer leads to the next step."""
-        timer.is_paused = True
+        """Fire some schedules, then leave half as much time to their jobs. The resumed timer leads to the next step."""
+        loop, timer.is_paused = asyncio.get_running_loop(), True
         try:
-            await schedules.fire_simultaneous(conn, timer.server_ms(asyncio.get_running_loop().time()))
+            began = loop.time()
+            await schedules.fire_simultaneous(conn, timer.server_ms(began))
+            await asyncio.sleep(min((loop.time() - began) / 2, _MAX_FIRING_PAUSE_S))
         finally:
             timer.is_paused = False
             on_moved()

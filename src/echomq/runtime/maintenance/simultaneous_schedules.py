@@ -9,31 +9,16 @@ For firing the schedules, see `schedule_runner.py`.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
 from random import SystemRandom
-from time import monotonic
 from typing import Final
 
 from echomq.protocol.verbs import cron
 from echomq.protocol.verbs.cron import CronDue
+from echomq.runtime.maintenance.prepared_fires import PER_CALL
 from echomq.wire import AsyncConnector
 
-MAX_IN_ORDER: Final = 200
-"""Up to this many schedules with the same due time are fired in the order of their names."""
-
-_PER_PAGE: Final = 40
-"""A worker with the default concurrency can start about 30 short jobs for each page.
-
-With smaller pages its claims would often find the queue empty, which costs the server more.
-"""
-
-_PAGES_PER_TURN: Final = MAX_IN_ORDER // _PER_PAGE
-_PAGE_S: Final = 0.04
-"""How long reading and firing a page should take at most.
-
-Reading one page at a time lets jobs start between the pages. But busy jobs or a distant server then slow the firing
-down, until runs count as missed. So more pages are read at once if a read and its firing took longer than this.
-"""
+PER_TURN: Final = 200
+"""How many schedules a worker takes at once. If no more are left, it fires them in the order of their names."""
 
 
 class SimultaneousSchedules:
@@ -43,12 +28,11 @@ class SimultaneousSchedules:
         self._queue = queue
         self._span = (0, 0)
         self._count = 0
-        self._pages_per_read = 1
 
     @property
     def are_found(self) -> bool:
-        """Whether `read_some` has schedules to read."""
-        return self._count > MAX_IN_ORDER
+        """Whether `take` has schedules to read."""
+        return self._count > PER_TURN
 
     async def find(self, conn: AsyncConnector, due_ms: int) -> bool:
         """Count the schedules that are due at `due_ms`, and return whether there are enough to divide."""
@@ -57,20 +41,15 @@ class SimultaneousSchedules:
         self._span, self._count = span, count
         return self.are_found
 
-    async def read_some(self, conn: AsyncConnector) -> AsyncIterator[list[CronDue]]:
-        """Yield about 200 of the schedules that `find` has counted, in parts. Fire each part before taking the next."""
-        span, count, pages_read = self._span, self._count, 0
-        self._count = 0
-        while count > MAX_IN_ORDER and pages_read < _PAGES_PER_TURN:
-            began, size = monotonic(), self._pages_per_read * _PER_PAGE
-            first = SystemRandom().randrange(count - size + 1)
-            skips = range(first, first + size, _PER_PAGE)
-            dues: list[CronDue] = []
-            for page in await conn.run_many([cron.coming(self._queue, *span, skip=n, limit=_PER_PAGE) for n in skips]):
-                if not isinstance(page, tuple):
-                    raise page
-                count = page[0] - size
-                dues += page[1]
-            yield dues
-            pages_read += self._pages_per_read
-            self._pages_per_read = min(1 + int((monotonic() - began) / _PAGE_S), _PAGES_PER_TURN)
+    async def take(self, conn: AsyncConnector) -> list[CronDue]:
+        """Read some of the schedules that `find` has counted, from a random place. The next turn needs a new `find`."""
+        if not self.are_found:
+            return []
+        first, self._count = SystemRandom().randrange(self._count - PER_TURN + 1), 0
+        skips = range(first, first + PER_TURN, PER_CALL)
+        dues: list[CronDue] = []
+        for page in await conn.run_many([cron.coming(self._queue, *self._span, skip=n, limit=PER_CALL) for n in skips]):
+            if not isinstance(page, tuple):
+                raise page
+            dues += page[1]
+        return dues

@@ -77,7 +77,7 @@ def schedule_runs_twice(world, options):
 
 @scenario
 def schedules_simultaneous(world):
-    vars(simultaneous_schedules).update(MAX_IN_ORDER=10, _PER_PAGE=10, _PAGES_PER_TURN=1)  # so that a few are enough
+    simultaneous_schedules.PER_TURN = simultaneous_schedules.PER_CALL = 10  # so that a few are enough
     names = [f"customer {number}" for number in range(40)]
 
     @world.job()
