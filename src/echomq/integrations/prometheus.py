@@ -187,7 +187,7 @@ def _by_queue(queues: Sequence[QueueOverview]) -> Iterator[Metric]:
 
 
 def _blocked_schedules(queues: Sequence[QueueOverview]) -> Metric:
-    meaning = "The age of the job behind which a schedule keeps skipping runs."
+    meaning = "The age of the job behind which a schedule keeps skipping runs, for up to 200 schedules per queue."
     family = GaugeMetricFamily("echomq_blocked_schedule_seconds", meaning, labels=["queue", "schedule"])
     for overview in queues:
         for schedule in overview.blocked_schedules:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 
 from echomq import EchoMQ
+from echomq.integrations.prometheus import Collector
 from echomq.protocol.keys import keys
+from echomq.runtime.maintenance.blocked_warning import BlockedWarning
 from support import shop as made_up
 from support.pages import show
 
@@ -27,7 +30,7 @@ def test_queues_and_schedules_commands_report_failing_jobs_while_health_exits_0(
         assert (receipts["last_retrying"], receipts["last_died"]) == (True, False)
 
 
-def test_blocked_schedules_beyond_those_listed_are_counted(server, queue, run_cli):
+def test_blocked_schedules_beyond_those_listed_are_counted(server, queue, run_cli, caplog):
     with EchoMQ(server.url, default_queue=queue) as mq:
         poll, execute = mq.job(name="poll")(lambda: None), mq.connection().execute
         blocker = poll.enqueue()
@@ -38,3 +41,14 @@ def test_blocked_schedules_beyond_those_listed_are_counted(server, queue, run_cl
             execute("ZADD", keys(queue).metrics_blocked, 0, f"s{number}")
         assert "197+ more schedules are blocked" in run_cli("queues").out
         assert "At least 197 more schedules or lanes are blocked" in show(mq, "").text
+        assert len(mq.queue(queue).info().blocked_schedules) == 200
+        (gauge,) = (metric for metric in Collector(mq).collect() if "blocked_schedule" in metric.name)
+        assert (len(gauge.samples), "up to 200 schedules" in gauge.documentation) == (200, True)
+
+    async def check_as_a_worker():
+        async with EchoMQ(server.url) as mq:
+            await BlockedWarning(queue).check(await mq.aconnection())
+
+    asyncio.run(check_as_a_worker())
+    assert caplog.text.count("keeps skipping runs") == 20
+    assert caplog.text.count("more schedules may be blocked, but only 20 are logged per hour") == 1

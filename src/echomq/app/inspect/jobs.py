@@ -100,7 +100,10 @@ class JobInfo:
     finished: datetime | None = None
     """When the job completed or died."""
     worker: str | None = None
-    """The name of the worker that is running the job, or that ran it."""
+    """The name of the worker that is running the job, or that ran it.
+
+    It can be None for an active job, because a worker reports only 20 of its active jobs in each queue.
+    """
     progress: float | str | None = None
     """The last progress that the job reported."""
     error: str | None = None

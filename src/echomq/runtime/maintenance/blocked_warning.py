@@ -17,7 +17,7 @@ _MAX_WARNINGS_PER_HOUR: Final = 20
 
 
 class BlockedWarning:
-    """Warns about each blocked schedule of a queue at most once an hour."""
+    """Warns about up to 20 blocked schedules of a queue, each at most once an hour."""
 
     def __init__(self, queue: str) -> None:
         self._queue = queue
@@ -35,3 +35,9 @@ class BlockedWarning:
                 if schedule.name not in self._warned_at and len(self._warned_at) < _MAX_WARNINGS_PER_HOUR:
                     self._warned_at[schedule.name] = now
                     log.warning("queue %s: %s", self._queue, schedule.text)
+                    if len(self._warned_at) == _MAX_WARNINGS_PER_HOUR:
+                        log.warning(
+                            "queue %s: more schedules may be blocked, but only %d are logged per hour",
+                            self._queue,
+                            _MAX_WARNINGS_PER_HOUR,
+                        )
