@@ -36,7 +36,7 @@ def test_a_completed_job_is_found_and_sent_again(run_cli: Any, cli_server: Serve
     assert [each["finished_ms"] for each in oldest] == sorted(each["finished_ms"] for each in oldest)
     assert "--state completed" in run_cli("jobs", "--text", "order_id=17").err
     assert "--app" in run_cli("jobs", "-s", "completed", "--text", "order_id=170").err
-    assert run_cli(*search, "--remove", "--yes").code == 2
+    assert run_cli(*search, "--cancel", "--yes").code == 2
     assert run_cli(*search, "--send-again", answer="y\n").lines == ["1 job sent again"]
     copy = run_cli("job", wanted, "--send-again", "--json").json["copy"]
     assert [each["kwargs"] for each in run_cli("jobs", "--payload", "--json").json["jobs"]] == [{"order_id": 17}] * 2

@@ -28,7 +28,7 @@ def left_behind(stored: StoredSchedule, queue: str) -> Plan[dict[str, str]]:
     """
     if queue == stored.place.queue:
         return {}
-    fields = dict.fromkeys((*_MAY_BE_UNFINISHED, "earlier_ids"), "")  # these ids mean nothing in the new queue
+    fields: dict[str, str] = dict.fromkeys((*_MAY_BE_UNFINISHED, "earlier_ids"), "")  # ids of the old queue
     for job_id in " ".join(map(stored.text, _MAY_BE_UNFINISHED)).split():
         if (yield from _may_run(stored.place.queue, job_id)):
             return fields | {"left_queue": stored.place.queue, "left_id": job_id} | _confirmed(stored)
