@@ -21,6 +21,7 @@ from echomq.runtime.standalone.pump import advance
 from echomq.wire import AsyncConnector, aconnect
 from support.consumer_scene import ConsumerScene
 from support.schedule_scenes import HOUR
+from support.servers import Server
 
 MANY = 500
 
@@ -132,4 +133,24 @@ async def test_burst_worker_runs_jobs_between_the_turns_and_ends_only_after_the_
         await put_many(conn, queue, await conn.run(clock(queue)), range(MANY))
         await Worker(mq, burst=True).serve()
     assert pages
+    assert sorted(numbers) == [*range(MANY)]
+
+
+async def test_worker_that_stops_during_a_turn_leaves_each_other_schedule_to_the_next_worker(
+    server: Server, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    numbers, take = [], simultaneous_schedules.SimultaneousSchedules.take
+
+    async def note(number: int) -> None:
+        numbers.append(number)
+
+    async with EchoMQ(server.url, default_queue=queue) as mq, aconnect(server.url) as conn:
+        mq.job(name="note")(note)
+        await put_many(conn, queue, await conn.run(clock(queue)), range(MANY))
+        first = Worker(mq)
+        with monkeypatch.context() as patch:
+            patch.setattr(simultaneous_schedules.SimultaneousSchedules, "take", lambda *a: first.stop() or take(*a))
+            await first.serve()
+        assert len(numbers) < MANY
+        await Worker(mq, burst=True).serve()
     assert sorted(numbers) == [*range(MANY)]
