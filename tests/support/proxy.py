@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Self
 
-from support.servers import Server
+from support.servers import Server, free_port
 
 
 class Proxy:
@@ -17,7 +17,7 @@ class Proxy:
     def __init__(self, server: Server, *, hides_cluster: bool = False) -> None:
         self.server = server
         self._hides_cluster = hides_cluster
-        self._listener = socket.create_server(("127.0.0.1", 0))
+        self._listener = socket.create_server(("127.0.0.1", free_port()))  # clients may retry it after it has closed
         self.url = f"valkey://127.0.0.1:{self._listener.getsockname()[1]}"
         self._sockets: list[socket.socket] = []
         self._forgotten: set[socket.socket] = set()

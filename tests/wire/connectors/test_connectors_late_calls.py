@@ -30,6 +30,11 @@ OPTIONS = {"lease_node": False, "timeout": 3_600, "call_timeout": 3_600, "connec
 SO_ATTACH_FILTER, SO_DETACH_FILTER, SO_MEMINFO = 26, 27, 55
 DROP_ALL = ctypes.create_string_buffer(struct.pack("HBBI", 0x06, 0, 0, 0))
 """A socket filter with the one instruction `return 0`."""
+LINK_IP = "127.0.0.3"
+"""A loopback address that no other test uses.
+
+A link accepts one connection. On 127.0.0.1, that could be another test's client which is still retrying a freed port.
+"""
 
 
 class LossyLink:
@@ -37,8 +42,8 @@ class LossyLink:
 
     def __init__(self, server: Server, port: int, url: str) -> None:
         self.server, self._port = server, port
-        self._listener = socket.create_server(("127.0.0.1", 0))
-        self.url = url.format(port=self._listener.getsockname()[1])
+        self._listener = socket.create_server((LINK_IP, 0))
+        self.url = url.format(address=f"{LINK_IP}:{self._listener.getsockname()[1]}")
         self.was_reset = False
         self._thread = threading.Thread(target=self._relay, daemon=True)
         self._thread.start()
@@ -92,7 +97,7 @@ def link(request, start_server, tmp_path, monkeypatch):
         monkeypatch.setattr(f"echomq.wire.connectors.{module}.IDLE_S", 3_600)
     if request.param == "tcp":
         server = start_server(tcp=True)
-        return LossyLink(server, server.port, "valkey://127.0.0.1:{port}")
+        return LossyLink(server, server.port, "valkey://{address}")
     if find_binary(Kind.REDIS) is None or shutil.which("openssl") is None:
         pytest.skip("needs openssl and Redis, the one server built with TLS")
     authority, port = Authority(tmp_path), free_port()
@@ -101,7 +106,7 @@ def link(request, start_server, tmp_path, monkeypatch):
     options = ["--tls-port", str(port), "--tls-auth-clients", "no"]
     options += ["--tls-cert-file", str(tmp_path / "server.pem"), "--tls-key-file", str(tmp_path / "server.key")]
     server = start_server(Kind.REDIS, module=False, options=options)
-    return LossyLink(server, port, "rediss://127.0.0.1:{port}?ssl_cert_reqs=none")
+    return LossyLink(server, port, "rediss://{address}?ssl_cert_reqs=none")
 
 
 @pytest.fixture
