@@ -32,12 +32,20 @@ def note(number: int) -> None:
     _write(_records, _pack(number, _now()))
 
 
+def records() -> int:
+    """How many records all processes have written so far."""
+    return os.fstat(_records).st_size // len(_pack(0, 0))
+
+
 def become(*command: str) -> None:
-    """Replaces this process with a command of its environment. With `$BENCH_LAUNCHED`, it writes the time there."""
+    """Replaces this process with a command of its environment.
+
+    With `$BENCH_LAUNCHED`, it writes the time there, and the processor time that it has used so far.
+    """
     name, *words = " ".join(command).split()
     program = str(Path(sys.executable).with_name(name))
     if path := os.environ.get("BENCH_LAUNCHED"):
-        Path(path).write_text(repr(_now()), encoding="ascii")
+        Path(path).write_text(f"{_now()} {time.process_time()}", encoding="ascii")
     os.execv(program, [program, *words])
 
 

@@ -9,12 +9,11 @@ import time
 from collections.abc import Sequence
 from contextlib import nullcontext
 from dataclasses import replace
-from pathlib import Path
 
 from adapters.steps import STEPS
 from contestant import Contestant
 from environments import ROOT
-from processes import resident, worked
+from processes import proportional, resident, worked, worked_in_all
 from relay import ping_ms, relayed
 from server import Server
 from worker import Worker, faults
@@ -125,7 +124,47 @@ def launch(contestant: Contestant, _count: int) -> Figures:
         with contestant.worker(server.port, 0, BENCH_LAUNCHED=launched.name) as worker:
             if not worker.reach(1):
                 raise RuntimeError(f"the worker of {contestant.key} does not run a single job")
-            return {"ms": (worker.executions()[0].at - float(Path(launched.name).read_text("ascii"))) * 1_000}
+            return {"ms": (worker.executions()[0].at - float(launched.read().split()[0])) * 1_000}
+
+
+def heavy(contestant: Contestant, count: int, processes: int, flags: str = "") -> Figures:
+    """What a worker with large imports costs once each of its processes runs a job. `flags` are for EchoMQ's command.
+
+    `start_s` is the processor time up to then. `pss_mb` is taken after a full garbage collection in each process, and
+    `first_pss_mb` before it.
+    """
+    contestant = replace(contestant, variant=f"{processes} {flags}")
+    with contestant.server() as server, tempfile.NamedTemporaryFile(prefix="emqb-") as launched:
+        contestant.send(server, "one_by_one", count)
+        with contestant.worker(server.port, 0, BENCH_LAUNCHED=launched.name) as worker:
+            if not worker.reach(processes, patience=120):
+                raise RuntimeError(f"the worker of {contestant.key} does not run {processes} jobs at once")
+            start_s = worked_in_all(worker.pid) - float(launched.read().split()[1])
+            figures = {"start_s": start_s, "first_pss_mb": proportional(worker.pid) / 1e6}
+            worker.reach(2 * processes)
+            return figures | {"pss_mb": proportional(worker.pid) / 1e6}
+
+
+def idle(contestant: Contestant, seconds: int) -> Figures:
+    """What an idle worker for the everyday job costs in a day, from so many seconds with an append-only file."""
+    contestant = with_everyday_job(contestant, kind="plain")
+    with contestant.server("--appendonly", "yes") as server, contestant.worker(server.port, 0) as worker:
+
+        def totals() -> tuple[float, ...]:
+            return time.monotonic(), server.commands(), server.appended(), worked(worker.pid), worked(server.pid)
+
+        warm_up(contestant, server, worker)
+        time.sleep(6)  # until the job's history has been written
+        first = totals()
+        time.sleep(seconds)
+        took, commands, written, its, theirs = (end - start for start, end in zip(first, totals(), strict=True))
+    days = took / 86_400
+    return {
+        "commands": (commands - 2) / days,  # two are the harness's
+        "written_mb": written / days / 1e6,
+        "worker_percent": its / took * 100,
+        "server_percent": theirs / took * 100,
+    }
 
 
 def in_django(contestant: Contestant, count: int) -> Figures:

@@ -14,11 +14,11 @@ from chart import bars
 from environments import ROOT, versions
 from field import Field
 from report import Rounds, lines, median
-from rows import DISTANT, EVERYDAY, FEATURES, IN_DJANGO, LANES, LIBRARIES, RESUMING, ROWS, TUNED, WAITING
+from rows import DISTANT, EVERYDAY, FEATURES, IN_DJANGO, LANES, LIBRARIES, RESUMING, ROWS, RUNNING_COSTS, TUNED, WAITING
 
 BEGIN = "<!-- `make bench` writes what follows -->\n"
 END = "<!-- `make bench` wrote what precedes -->\n"
-MANUAL_ROWS = (*DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, "start", "due", "spread", "memory")
+MANUAL_ROWS = (*DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, "start", "due", "spread", "memory", *RUNNING_COSTS)
 """The rows of docs/performance.md. The other rows go into bench/README.md."""
 HEADLINES = {
     "far": "Empty async job, 1 ms from the server",
@@ -133,6 +133,6 @@ def counts(rounds: Rounds) -> str:
     """How many rounds the rows had."""
     first, few, rest = (len(next(iter(rounds[row].values()))) for row in ("far", "memory", "drain"))
     return (
-        f"{first} for the first four rows of Performance and the empty everyday jobs, {few} for bytes,"
+        f"{first} for the first four rows of Performance and the empty everyday jobs, {few} for bytes and idleness,"
         f" {rest} for the rest"
     )

@@ -59,6 +59,12 @@ def resident(root: int) -> int:
     return sum(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * PAGE for pid in family(root))
 
 
+def proportional(root: int) -> int:
+    """The same with each shared page divided among the processes that share it (PSS)."""
+    totals = (Path(f"/proc/{pid}/smaps_rollup").read_text() for pid in family(root))
+    return sum(int(total.partition("\nPss:")[2].split()[0]) * 1_024 for total in totals)
+
+
 def busy() -> float:
     """Seconds of processor time that the whole machine has worked."""
     times = [int(each) for each in Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:]]

@@ -23,6 +23,7 @@ class Library:
 
 
 DJANGO = ("Django", "psycopg[binary]")
+HEAVY = ("Django", "httpx", "pandas", "pydantic", "SQLAlchemy")
 
 LIBRARIES = {
     "ours6": Library("EchoMQ", "ours", native=True),
@@ -32,6 +33,9 @@ LIBRARIES = {
     "ours_django": Library("EchoMQ", "in_django.ours", beside=DJANGO),
     "celery_django": Library("Celery", "in_django.celery", ("celery[redis]", "hiredis", *DJANGO)),
     "database": Library("the database backend", "in_django.database", ("django-tasks-db", *DJANGO)),
+    "ours_heavy": Library("EchoMQ", "heavy.ours", beside=HEAVY),
+    "celery_heavy": Library("Celery", "heavy.celery", ("celery[redis]", "hiredis", *HEAVY)),
+    "dramatiq_heavy": Library("Dramatiq", "heavy.dramatiq", ("dramatiq[redis]", "hiredis", *HEAVY)),
     "ours_steps": Library("EchoMQ", "steps.ours"),
     "dbos": Library("DBOS", "steps.dbos", ("dbos",)),
     "blitzq": Library("blitzq", "blitzq", ("blitzq", "uvloop", "hiredis")),
@@ -176,6 +180,31 @@ IN_DJANGO = {
     ),
 }
 
+RUNNING_COSTS = {
+    name: Row(
+        partial(measures.heavy, processes=8, flags=flags),
+        dict.fromkeys(keys, 50),
+        (
+            Line(f"large app, {title}: memory", "pss_mb", " MB", more=False),
+            Line(f"large app, {title}: processor time to start", "start_s", " s", more=False),
+        ),
+    )
+    for name, flags, title, keys in (
+        ("preload", "--preload", "`--pool 8 --preload`", ("ours_heavy", "celery_heavy", "dramatiq_heavy")),
+        ("pool", "", "`--pool 8`", ("ours_heavy",)),
+    )
+} | {
+    "idle": Row(
+        measures.idle,
+        {"ours": 60, "celery": 60, "dramatiq": 60},  # seconds
+        (
+            Line("an idle worker: commands a day", "commands", more=False),
+            Line("an idle worker: written to the append-only file a day", "written_mb", " MB", more=False),
+        ),
+        rounds=1,
+    ),
+}
+
 RESUMING = {
     name: Row(
         partial(measures.steps, kind=kind),
@@ -283,4 +312,4 @@ TUNED = {
     ),
 }
 
-ROWS = DISTANT | WAITING | EVERYDAY | IN_DJANGO | RESUMING | LANES | TUNED | FEATURES
+ROWS = DISTANT | WAITING | EVERYDAY | IN_DJANGO | RUNNING_COSTS | RESUMING | LANES | TUNED | FEATURES

@@ -48,6 +48,14 @@ class Server:
         """Bytes."""
         return int(self._info("memory")["used_memory"])
 
+    def commands(self) -> int:
+        """Commands so far, including those inside scripts and the harness's own."""
+        return int(self._info("stats")["total_commands_processed"])
+
+    def appended(self) -> int:
+        """Bytes in the append-only file."""
+        return int(self._info("persistence")["aof_current_size"])
+
     def expiring(self) -> int:
         """Keys that have a time to live."""
         counts = self._info("keyspace").get("db0", "expires=0")
