@@ -41,7 +41,8 @@ class SimulatedWorker:
 class Simulation:
     """The service makes jobs wait for a place, unless it `refuses` them. The backlog is endless, unless `arrivals`
     gives the jobs a second at each time. `trickle` more jobs a second are quick, go first and need no place.
-    With `is_fatal`, a job that fails is dead.
+    With `is_fatal`, a job that fails is dead. Each running job makes the worker's event loop `lateness_s` later, and a
+    job waits for the loop twice.
     """
 
     jobs: Jobs
@@ -53,6 +54,7 @@ class Simulation:
     arrivals: Callable[[float], float] | None = None
     trickle: float = 0.0
     processor_s: float = 0.0
+    lateness_s: float = 0.0
     workers: int = 1
     start_gap_s: float = 0.0
     most: int = 200
@@ -108,10 +110,11 @@ class Simulation:
     def _review(self, worker: SimulatedWorker) -> None:
         worker.review_at = self.now + REVIEW_S
         age_s = self.now - median_low([job.started for job in worker.running] or [self.now])
-        reading = Reading(
-            self.now, self._epoch + self.now, worker.processor_s, len(worker.running), age_s, self._pending >= 1
+        running, has_backlog = len(worker.running), self._pending >= 1
+        lateness_s = running * self.lateness_s
+        worker.auto.review(
+            Reading(self.now, self._epoch + self.now, worker.processor_s, running, age_s, has_backlog, lateness_s)
         )
-        worker.auto.review(reading)
 
     def _fill(self, worker: SimulatedWorker) -> None:
         while len(worker.running) < worker.auto.slots and (self._quick >= 1 or self._pending >= 1):
@@ -133,7 +136,12 @@ class Simulation:
 
     def _leave_service(self, job: Job) -> None:
         self._served -= 1
-        self._end(job, failed=self._random.random() < self.failing(self.now))
+        end = partial(self._end, job, failed=self._random.random() < self.failing(self.now))
+        if self.lateness_s:
+            self._after(2 * len(job.worker.running) * self.lateness_s, end)
+            self._fill(job.worker)
+        else:
+            end()
 
     def _end(self, job: Job, *, failed: bool) -> None:
         worker, took_s = job.worker, self.now - job.started

@@ -139,3 +139,14 @@ def test_idle_worker_shrinks_back_to_ten_slots() -> None:
 def test_small_rise_in_failures_of_short_jobs_shrinks_slots() -> None:
     run = Simulation(lambda _, __: ("call", 0.005), most=20, failing=lambda now: 0.15 * (now > 1)).run(1.5)
     assert (run.slots(until=1)[-1], run.slots()[-1]) == (20, 10)
+
+
+def test_delay_from_a_shared_core_lets_slots_grow_up_to_a_limit() -> None:
+    run = Simulation(lambda _, __: ("call", 0.005), lateness_s=0.000_15).run(2)
+    assert 100 < mean(run.slots(since=1)) < 180  # 150 jobs delay each other by 45 ms
+
+
+def test_saturated_service_limits_slots_on_a_shared_core() -> None:
+    run = Simulation(lambda _, __: ("call", 0.05), places=30, lateness_s=0.000_15).run(10)
+    assert run.share_used(since=3) > 0.9
+    assert mean(run.slots(since=3)) < 65

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import threading
+import time
 from collections import Counter
 from pathlib import Path
 from typing import Any
@@ -200,6 +201,17 @@ async def test_auto_concurrency_tells_deaths_from_retries_and_ignores_cancelled_
     mq.enqueue_many([batch.s(1), batch.s(2), mq.remote("unknown").s()])
     await Worker(mq, concurrency="auto", burst=True, unknown_patience=0).serve()
     assert Counter(rule.ends) == {"ends": 2, "failed": 2, "died": 2}
+
+
+async def test_busy_event_loop_is_reported_as_late_timers(mq: EchoMQ, queue: str, working, rule: ManualRule) -> None:
+    @mq.job(queue=queue)
+    async def block() -> None:
+        time.sleep(0.02)
+        await block.aenqueue()
+
+    await block.aenqueue()
+    async with working(concurrency="auto"):
+        await until(lambda: any(reading.timer_lateness_s > 0.005 for reading in rule.readings))
 
 
 async def test_inspect_workers_shows_the_current_slot_count(

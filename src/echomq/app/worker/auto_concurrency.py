@@ -27,7 +27,9 @@ At that point the service that the jobs use is saturated, and a few jobs are wai
 _BUSY_LOAD: Final = 0.85
 """The CPU load, as a fraction of one core, at which no more slots are added."""
 _LOOP_DELAY_S: Final = 0.01
-"""The delay that a fully busy event loop adds to a job's run time."""
+"""The delay that a fully busy event loop adds to a job's run time, if the worker has a fast core to itself."""
+_MAX_OWN_DELAY_S: Final = 0.04
+"""The longest delay that is attributed to the worker itself. A worker that delays its jobs more has too many."""
 
 _MIN_JOBS: Final = 30
 _MAX_ERROR: Final = 0.08
@@ -72,6 +74,8 @@ class Reading:
     median_age_s: float
     """The median time for which the running jobs have been running."""
     has_backlog: bool
+    timer_lateness_s: float = 0.0
+    """How late the event loop's timers have recently fired, on average."""
 
 
 @dataclass(slots=True)
@@ -132,6 +136,15 @@ class _FailureRate:
         The threshold grows with the usual rate, so that a chance streak of failures doesn't reach it.
         """
         return self.excess > _TOLERATED_FAILURES / self.weight + 100 * self.usual
+
+
+def _own_delay_s(load: float, reading: Reading) -> float:
+    """Return how much of a job's run time is spent waiting for the worker, and so says nothing about a service.
+
+    The CPU load understates this on a slow or shared core. There, a job waits for the event loop twice: once to start,
+    and once to continue after its `await`.
+    """
+    return min(max(load * _LOOP_DELAY_S, 2 * reading.timer_lateness_s), _MAX_OWN_DELAY_S)
 
 
 class AutoConcurrency:
@@ -255,7 +268,7 @@ class AutoConcurrency:
             self._ceiling = min(ceil(self._ceiling * 1.1), self._most)
             self._hold_s = _FIRST_HOLD_S if self._ceiling == self._most else self._hold_s
         load = min((reading.processor_s - sample.start.processor_s) / span_s, 1.0)
-        slowdown = exp(sample.log_slowdown / sample.weight) - load * _LOOP_DELAY_S * sample.jobs / sample.weight
+        slowdown = exp(sample.log_slowdown / sample.weight) - _own_delay_s(load, reading) * sample.jobs / sample.weight
         factor = _GROWTH if slowdown < _FULL_GROWTH_BELOW else max(_TARGET_SLOWDOWN / slowdown, 0.5)
         has_backlog = sample.with_backlog >= 0.8 * sample.readings
         if not (has_backlog and load < _BUSY_LOAD and self._failures.usual < _MAX_USUAL_FAILURES):

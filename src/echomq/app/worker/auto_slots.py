@@ -30,8 +30,29 @@ _FAILURES: Final = (Retry, Bury, Later, Lapsed)
 
 _REVIEW_S: Final = 0.01
 """The interval between reviews of the number of slots, as long as jobs keep ending."""
+_PROBE_S: Final = 0.003
+_PROBE_WEIGHT: Final = 0.25
+"""The weight of the newest timer in the moving average of the timers' lateness."""
 _TICK_S: Final = 1.0
 _TICKS_TO_END_THREADS: Final = 10
+
+
+class _TimerLateness:
+    """Measures how late the event loop fires timers, because it is busy or its process is waiting for a processor."""
+
+    def __init__(self) -> None:
+        self.mean_s = 0.0
+        self._is_measuring = False
+
+    def measure(self) -> None:
+        """Set one timer, unless the previous one has yet to fire."""
+        if not self._is_measuring:
+            self._is_measuring = True
+            asyncio.get_running_loop().call_later(_PROBE_S, self._on_timer, monotonic() + _PROBE_S)
+
+    def _on_timer(self, due_at: float) -> None:
+        self._is_measuring = False
+        self.mean_s += (monotonic() - due_at - self.mean_s) * _PROBE_WEIGHT
 
 
 class AutoSlots:
@@ -46,6 +67,7 @@ class AutoSlots:
         parts = [make_resizable(consumer, threads, self._on_job_ended) for consumer in consumers]
         self._queue_slots = [slots for slots, _ in parts]
         self._timed_out: set[TimedOutThreads] = {timed_out for _, timed_out in parts}
+        self._timer_lateness = _TimerLateness()
         self._rule = AutoConcurrency(shared.slots, most, self._read())
         self._review_at = 0.0
 
@@ -88,11 +110,13 @@ class AutoSlots:
             running=len(starts),
             median_age_s=now - median_low(starts) if starts else 0.0,
             has_backlog=any(map(has_backlog, self._consumers)),
+            timer_lateness_s=self._timer_lateness.mean_s,
         )
 
     def _review(self) -> None:
         reading = self._read()
         self._review_at = reading.now + _REVIEW_S
+        self._timer_lateness.measure()
         self._rule.review(reading)
         if (count := self._rule.slots) != self._shared.slots:
             log.debug("it now runs %d jobs at once", count)
