@@ -28,7 +28,7 @@ from echomq.runtime.periodic_loop import log, pause_after, pauses_after_failures
 from echomq.wire import AsyncConnector
 
 OUTBOX_BEATS: Final = 2
-"""Beats between routine outbox checks. This keeps an idle worker below three commands per second."""
+"""Beats between routine outbox checks."""
 
 CALLBACK_BEATS: Final = 10
 """Beats between routine checks for callbacks that still have to be enqueued, and for flows whose sender died."""
@@ -62,6 +62,9 @@ _JOB_PRODUCING_CHORES: Final = frozenset(
     {Chore.REVIEW_SCHEDULES, Chore.FIRE_SIMULTANEOUS, Chore.DELIVER_OUTBOX, Chore.FINISH_FLOWS, Chore.ADMIT_CALLBACKS}
 )
 """The chores that may make a job pending. A burst must wait for them before it ends."""
+
+_CHECKED_CHORES: Final = frozenset({Chore.DELIVER_OUTBOX, Chore.FINISH_FLOWS, Chore.ADMIT_CALLBACKS})
+"""The chores that have nothing to do if `check_queues` finds nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,11 +164,11 @@ class Chores:
         if swept.unknown and self._beats:  # the server no longer lists this worker as live
             self.plan(Chore.SEND_HEARTBEAT)
 
-    def beat(self, now: float) -> None:
-        """Plan the routine chores of this beat."""
+    def beat(self, now: float, *, is_checked: bool = False) -> None:
+        """Plan the routine chores of this beat. `is_checked` means that `check_queues` has just found nothing to do."""
         count, self._beats = self._beats, self._beats + 1
         for chore, row in self._table.items():
-            if row.beats and count % row.beats == 0:
+            if row.beats and count % row.beats == 0 and not (is_checked and chore in _CHECKED_CHORES):
                 self.plan_if_needed(chore, now)
 
     async def run(self, conn: AsyncConnector) -> None:

@@ -109,6 +109,7 @@ class Heartbeat:
         self._concurrency = concurrency
         self._lease_ms = lease_ms
         self._due_at = 0.0
+        self._clock_error_ms = 0
         self._lists_jobs = False
         self._older = None if who.jobs is None else OlderWorkers(queue)
         self.workers = 0
@@ -145,6 +146,9 @@ class Heartbeat:
         who, active = self._identity, self._active()
         self._lists_jobs, self._reported_concurrency = bool(active), self._concurrency()
         ahead_ms = self._server_ms() - wall_clock_ms()
+        # Ignore small changes in the estimate. They would make each heartbeat differ, so that the server rewrites it.
+        if abs(ahead_ms - self._clock_error_ms) > _WRONG_CLOCK_MS:
+            self._clock_error_ms = ahead_ms
         info: dict[str, object] = {
             "host": who.host,
             "pid": who.pid,
@@ -154,7 +158,7 @@ class Heartbeat:
             "concurrency": self._reported_concurrency,
             "lease_ms": self._lease_ms(),
             "version": __version__,
-            "started_ms": who.started_ms + (ahead_ms if abs(ahead_ms) > _WRONG_CLOCK_MS else 0),
+            "started_ms": who.started_ms + self._clock_error_ms,
         }
         self._reported_timed_out = self._timed_out.count
         if self._reported_timed_out:
