@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import os
 import socket
@@ -11,6 +12,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from echomq import __version__
+from echomq.identity.minter import wall_clock_ms
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import admin
 from echomq.runtime import Metronome, hub, identity
@@ -136,6 +138,40 @@ async def test_failing_heartbeat_keeps_backing_off_while_other_chores_succeed(
     async with scene.consuming(beat_ms=10):
         await until(lambda: failures() >= 5, "a fifth failure in a row, with the outbox delivered between them")
     scene.raw.execute("DEL", scene.key("workers"))
+
+
+@pytest.mark.parametrize("clock_error_ms", [0, 60 * MINUTE])
+def test_unchanged_heartbeat_writes_only_its_time(scene: ConsumerScene, clock_error_ms: int) -> None:
+    jitter = itertools.count(step=7)
+    who = identity((scene.queue,), jobs=("a", "b"))
+    heartbeat = Heartbeat(
+        scene.queue, who, set, lambda: 1, server_ms=lambda: wall_clock_ms() + clock_error_ms + next(jitter)
+    )
+    with scene.dial.connect("heartbeats") as conn:
+        conn.run(heartbeat.beat())
+        before = scene.calls()
+        conn.run(heartbeat.beat())
+        after = scene.calls()
+    assert (after["zadd"] - before["zadd"], after["hset"] - before["hset"]) == (1, 0)
+    started_ms = int(str(known(scene)[who.name]["started_ms"]))
+    assert abs(started_ms - who.started_ms - clock_error_ms) < MINUTE
+
+
+@pytest.mark.parametrize("loss", ["everything", "details", "last change"])
+def test_lost_or_stale_entry_is_whole_after_the_next_heartbeat(scene: ConsumerScene, loss: str) -> None:
+    who = identity((scene.queue,), jobs=("a", "b"))
+    heartbeat = Heartbeat(scene.queue, who, set, lambda: 1)
+    damage = {
+        "everything": ("DEL", scene.key("workers"), scene.key("workers:info")),
+        "details": ("DEL", scene.key("workers:info")),
+        "last change": ("HSET", scene.key("workers:info"), who.name, '{"in_hand": 3}'),
+    }
+    with scene.dial.connect("heartbeats") as conn:
+        conn.run(heartbeat.beat())
+        whole = known(scene)
+        scene.raw.execute(*damage[loss])
+        assert conn.run(heartbeat.beat()) == 1
+    assert known(scene) == whole
 
 
 def test_a_heartbeat_is_sent_about_every_five_seconds() -> None:
