@@ -30,13 +30,10 @@ async def idle_consumer(scene: ConsumerScene, **options: Any) -> AsyncGenerator[
         yield consumer
 
 
-def make_beat_due(consumer: Consumer) -> None:
+async def next_beat(consumer: Consumer) -> None:
+    """Make the next beat due now, without forcing it to be a full one, and wait for it."""
     consumer._fetcher.beat_at = asyncio.get_running_loop().time()
     consumer._nudge.set()
-
-
-async def next_beat(consumer: Consumer) -> None:
-    make_beat_due(consumer)
     await consumer.beats.next()
     await consumer._chores.join()
 
@@ -57,7 +54,9 @@ async def test_beat_on_an_empty_queue_is_one_call_with_two_commands(scene: Consu
         for _ in range(10):
             await next_beat(consumer)
         spent = {name: count - before.get(name, 0) for name, count in scene.calls().items()}
-    spent = {name: count for name, count in spent.items() if count and name not in {"info", "blpop"}}
+    spent["evalsha"] -= spent.get("pexpire", 0)  # a timer renews the lease on the process's id node
+    unrelated = {"info", "blpop", "ping", "get", "pexpire"}
+    spent = {name: count for name, count in spent.items() if count and name not in unrelated}
     assert spent == {"evalsha": 10, "exists": 10, "zscore": 10}
 
 
@@ -95,14 +94,17 @@ async def test_beats_are_full_shortly_before_a_due_time(scene: ConsumerScene) ->
         assert await beats_in_full(consumer)
 
 
-async def test_beat_is_not_preceded_by_a_check_while_a_limit_holds_jobs_back(scene: ConsumerScene) -> None:
+async def test_beat_is_not_preceded_by_a_check_while_a_limit_holds_jobs_back(
+    scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
+) -> None:
     scene.enqueue(count=2, token=False)
     with scene.dial.connect("other") as conn:
         conn.run(admin.set_ceiling(scene.queue, 1))
         conn.run(jobs.claim(scene.queue, lease_ms=HOUR))
     async with idle_consumer(scene) as consumer:
-        make_beat_due(consumer)
-        assert not consumer._can_check_instead(asyncio.get_running_loop().time())
+        monkeypatch.delattr("echomq.runtime.consumer.consumer.check_idle_queue")
+        assert await beats_in_full(consumer)
+        assert consumer.degraded.count == 0
 
 
 async def test_forced_beat_is_not_ended_by_a_check_in_flight(scene: ConsumerScene) -> None:

@@ -21,14 +21,16 @@ local function now()
   return now_ms
 end
 
+local heartbeat_score = forget and string.format('%.0f', now())
+
 local function needs(index, what)
   found[#found + 1], found[#found + 2] = index, what
 end
 
 local function check(index, base)
-  local workers = base .. 'workers'
   if forget then
-    local is_renewed = redis.call('ZADD', workers, 'XX', 'CH', string.format('%.0f', now()), ARGV[1]) == 1
+    local workers = base .. 'workers'
+    local is_renewed = redis.call('ZADD', workers, 'XX', 'CH', heartbeat_score, ARGV[1]) == 1
     if not is_renewed or redis.call('ZRANGEBYSCORE', workers, '-inf', now() - forget, 'LIMIT', 0, 1)[1] then
       needs(index, 'heartbeat')
     end
@@ -44,6 +46,7 @@ local function check(index, base)
     base .. 'schedule', base .. 'cron', base .. 'plans', base .. 'repeat', active, base .. 'resting', backup,
   }
   local unread, due = redis.call('EXISTS', pending, ring, outbox, owed, adding, unpack(timed)), math.huge
+  if unread == 0 and not known_due then return end
   for _, key in ipairs(timed) do
     if unread == 0 then break end
     local head = tonumber(redis.call('ZRANGE', key, 0, 0, 'WITHSCORES')[2] or '')
@@ -56,7 +59,7 @@ local function check(index, base)
   if known_due then
     local is_current = known_due == (due < 2 ^ 53 and due or -1)
       and (known_due < 0 or math.abs(now() - known_now) <= MAX_CLOCK_ERROR_MS)
-    if not is_current or not redis.call('ZSCORE', workers, ARGV[1]) then return needs(index, 'beat') end
+    if not is_current or not redis.call('ZSCORE', base .. 'workers', ARGV[1]) then return needs(index, 'beat') end
   end
   if unread == 0 then return end
   if redis.call('EXISTS', outbox, owed, adding) > 0 then return needs(index, 'beat') end
