@@ -1,9 +1,11 @@
-"""What an idle worker costs: commands a second at the server, CPU of its process, connections.
+"""What idle workers cost the server in commands and in written bytes, compared with another checkout.
 
-    python bench/idle.py [SECONDS] [QUEUES]
+    python bench/idle.py OTHER_CHECKOUT [SECONDS]
 
-Each queue has a scheduled job an hour ahead, so that there is a time to keep. Every command of every connection is
-counted, as MONITOR sees them; those that scripts call are told beside them.
+Each `echomq worker` has 100 functions, one queue and default settings. Commands include those inside scripts, and bytes
+are those added to the append-only file. Neither depends on the machine's speed, so all cases run at the same time, each
+on a server of its own. The targets are for release 0.5 (commit 8265a388) as the other checkout. The exit code is 1 if
+one is missed.
 
 Then several idle consumers share a queue whose jobs come due one by one. If they all woke for each job, it would cost
 two script calls a consumer.
@@ -12,64 +14,119 @@ two script calls a consumer.
 from __future__ import annotations
 
 import asyncio
-import resource
+import os
+import subprocess
 import sys
+import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import NamedTuple
 
 from _server import Client, Server, new_loop
 
 from echomq import jobs
 from echomq.identity.minter import mint
+from echomq.protocol.keys import keys
 from echomq.protocol.replies import Claimed
-from echomq.runtime import ConnectionFactory, Consumer, LeaseKeeper
-from echomq.wire import aconnect
+from echomq.runtime import ConnectionFactory, Consumer
+from echomq.wire import aconnect, connect
 
+THIS_TREE = Path(__file__).resolve().parent.parent / "src"
+SECONDS = 60
+SETTLE_S = 12
+"""A worker's first scan for queues, which opens a connection, is over after this time."""
+DAY_S = 86_400
 PARKED = 12
 TIMED_JOBS = 40
 
+TASKS = """
+from echomq import EchoMQ
 
-def seen(client: Client, watcher: Client) -> tuple[int, int]:
-    """Commands that connections have sent since the last look, and those that scripts have called."""
-    client.execute("ECHO", "that-is-all")
-    lines = watcher.seen_until("that-is-all")
-    called = sum(b" lua] " in line for line in lines)
-    return len(lines) - called, called
+mq = EchoMQ()
 
 
-def cpu_s() -> float:
-    usage = resource.getrusage(resource.RUSAGE_SELF)
-    return usage.ru_utime + usage.ru_stime
+def send_invoice(customer: int) -> None:
+    pass
 
 
-async def run(url: str, server: Server, seconds: float, queues: int) -> None:
-    async def handler(job: Claimed) -> None: ...
+for number in range(100):
+    mq.job(name=f"shop.billing.tasks.send_invoice_{number}")(send_invoice)
+"""
 
-    dial = ConnectionFactory(url)
-    keeper = LeaseKeeper(dial)
-    names = [f"idle{n}" for n in range(queues)]
-    async with aconnect(url) as conn:
-        for name in names:
-            await conn.run(jobs.enqueue_in(name, mint(), "{}", delay_ms=3_600_000))
-    consumers = [Consumer(dial, name, handler, concurrency=10, keeper=keeper) for name in names]
-    for consumer in consumers:
-        await consumer.start()
-    await asyncio.sleep(1.5)
-    client, watcher = server.client(), server.client()
-    watcher.execute("MONITOR")
-    seen(client, watcher)
-    began, cpu = time.monotonic(), cpu_s()
-    await asyncio.sleep(seconds)
-    took, cpu = time.monotonic() - began, cpu_s() - cpu
-    sent, called = seen(client, watcher)
-    clients = client.execute("CLIENT", "LIST").decode().splitlines()
-    blocked = sum("cmd=blpop" in line for line in clients)
-    print(f"{queues} idle queues over {took:.1f} s, beat 1,000 ms")
-    print(f"  commands a second and queue {sent / took / queues:.2f}, in scripts {called / took / queues:.2f}")
-    print(f"  CPU {cpu / took * 100:.2f} % of a core")
-    print(f"  blocked connections a queue {blocked / queues:g}, all connections {len(clients) - 2}")
-    for consumer in consumers:
-        await consumer.stop(0)
-    await keeper.stop()
+
+class Case(NamedTuple):
+    """A set-up, with the highest ratios of its commands and its bytes to those of the other checkout."""
+
+    name: str
+    commands: float
+    written: float
+    workers: int = 1
+    has_delayed_job: bool = False
+
+
+CASES = (
+    Case("one worker", 0.25, 0.05),
+    Case("one worker beside a delayed job", 0.4, 0.05, has_delayed_job=True),
+    Case("six workers", 1.0, 1.0, workers=6),
+)
+
+
+@contextmanager
+def idle_workers(tree: Path, case: Case) -> Iterator[Client]:
+    """Start a server and the case's workers from the source in `tree`. Yield a client once all are registered."""
+    with Server("--appendonly", "yes") as server, tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        Path(folder, "tasks.py").write_text(TASKS)
+        if case.has_delayed_job:
+            with connect(server.url) as conn:
+                conn.run(jobs.enqueue_in("default", mint(), "{}", delay_ms=DAY_S * 1_000))
+        command = (sys.executable, "-m", "echomq", "worker", "tasks:mq", "--url", server.url)
+        env = os.environ | {"PYTHONPATH": str(tree)}
+        for _ in range(case.workers):
+            worker = stack.enter_context(subprocess.Popen(command, cwd=folder, env=env, stderr=subprocess.DEVNULL))
+            stack.callback(worker.terminate)
+        client, deadline = server.client(), time.monotonic() + 120
+        while client.execute("ZCARD", keys("default").workers) < case.workers:
+            if time.monotonic() > deadline:
+                raise SystemExit(f"the workers of {tree} did not start")
+            time.sleep(0.05)
+        yield client
+        if client.execute("ZCARD", keys("default").workers) < case.workers:
+            raise SystemExit(f"a worker of {tree} has ended")
+
+
+def totals(client: Client) -> tuple[int, int]:
+    """Return the server's commands so far, apart from this program's INFO, and the size of its append-only file."""
+    calls = client.calls()
+    size = int(client.execute("INFO", "persistence").split(b"aof_current_size:")[1].split()[0])
+    return sum(calls.values()) - calls.get("info", 0), size
+
+
+def compare(other_tree: Path, seconds: float) -> bool:
+    """Print the figures of each case, and return whether all meet their targets."""
+    with ExitStack() as stack:
+        clients = {
+            (case, tree): stack.enter_context(idle_workers(tree, case))
+            for case in CASES
+            for tree in (THIS_TREE, other_tree)
+        }
+        time.sleep(SETTLE_S)
+        before = {key: totals(client) for key, client in clients.items()}
+        time.sleep(seconds)
+        daily = {
+            key: [(end - start) / seconds * DAY_S for start, end in zip(before[key], totals(client), strict=True)]
+            for key, client in clients.items()
+        }
+    all_met = True
+    for case in CASES:
+        figures = (("commands", "bytes written"), (case.commands, case.written))
+        for name, target, this, other in zip(*figures, daily[case, THIS_TREE], daily[case, other_tree], strict=True):
+            is_met = this / other <= target
+            told = f"{this / other:.3f} times (target {target}); {this:,.0f} a day against {other:,.0f}"
+            print("met   " if is_met else "MISSED", f"{case.name}, {name}: {told}")
+            all_met &= is_met
+    return all_met
 
 
 async def count_timer_calls(server: Server) -> None:
@@ -95,13 +152,14 @@ async def count_timer_calls(server: Server) -> None:
         await consumer.stop(0)
 
 
-def main() -> None:
-    seconds = float(sys.argv[1]) if len(sys.argv) > 1 else 10.0
-    queues = int(sys.argv[2]) if len(sys.argv) > 2 else 1
+def main() -> int:
+    if len(sys.argv) < 2 or not Path(sys.argv[1], "src", "echomq").is_dir():
+        raise SystemExit(__doc__)
+    all_met = compare(Path(sys.argv[1], "src").resolve(), float(sys.argv[2]) if sys.argv[2:] else SECONDS)
     with Server() as server, asyncio.Runner(loop_factory=new_loop) as runner:
-        runner.run(run(server.url, server, seconds, queues))
         runner.run(count_timer_calls(server))
+    return int(not all_met)
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())
