@@ -109,9 +109,10 @@ async def test_beat_is_not_preceded_by_a_check_while_a_limit_holds_jobs_back(
 
 async def test_forced_beat_is_not_ended_by_a_check_in_flight(scene: ConsumerScene) -> None:
     async with idle_consumer(scene) as consumer:
-        last_claims = consumer._fetcher.last_claims
+        last_claims, beats = consumer._fetcher.last_claims, consumer.beats.count
         consumer._send_check(asyncio.get_running_loop().time())
         await consumer.beat()
+        assert consumer.beats.count == beats + 1
         assert consumer._fetcher.last_claims is not last_claims
 
 
