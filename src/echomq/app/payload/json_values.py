@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import suppress
 from datetime import UTC, datetime
 from math import isfinite
 from types import UnionType
@@ -23,6 +25,11 @@ _CONTAINERS: Final[tuple[object, ...]] = (dict, list, tuple, Mapping, Sequence)
 _PLAIN: Final = (str, int, float, bool, type(None), list, tuple, dict)
 _SCALARS: Final = (str, int, float, bool, type(None))
 _BYTES: Final = (bytes, bytearray, memoryview)
+
+_FAST_DEPTH: Final = 100
+"""How many levels `_are_plain` follows before it leaves a value to the full check."""
+_PACKED_NAN: Final = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
+"""The first bytes of every NaN and infinity in MessagePack. Other values can contain these bytes too."""
 
 
 class _Model(Protocol):
@@ -52,12 +59,36 @@ def leaves_type_open(annotation: object) -> bool:
     return origin in _CONTAINERS and any(map(leaves_type_open, parts))
 
 
-def why_not_json(value: object, style: ErrorStyle = WITH_VALUES, path: str = "", depth: int = 0) -> str | None:
+def why_not_json(value: object, style: ErrorStyle = WITH_VALUES) -> str | None:
     """Explain where and why JSON would change an unannotated value, or return None if it would not.
 
     Tuples are accepted and arrive as lists; int and str enums arrive as their values. Types with no JSON equivalent
     (bytes, sets, dates, other enums) need an annotation.
     """
+    return None if _are_plain((value,), _FAST_DEPTH) else _why_not_json(value, style, "")
+
+
+def _are_plain(items: Iterable[Any], levels: int) -> bool:
+    """Whether all items consist of exactly JSON's own types. This is fast because it builds no path for an error."""
+    for item in items:
+        kind: Any = type(item)  # pyright: ignore[reportUnknownVariableType]
+        if kind in _LEAVES:
+            continue
+        if kind is dict:
+            for key in item:
+                if type(key) is not str:
+                    return False
+            if not (levels and _are_plain(item.values(), levels - 1)):
+                return False
+        elif kind is list or kind is tuple:
+            if not (levels and _are_plain(item, levels - 1)):
+                return False
+        elif kind is not float or not isfinite(item):
+            return False
+    return True
+
+
+def _why_not_json(value: object, style: ErrorStyle, path: str, depth: int = 0) -> str | None:
     kind = type(value)
     if kind in _LEAVES or isinstance(value, (str, int)):
         return None
@@ -67,7 +98,7 @@ def why_not_json(value: object, style: ErrorStyle = WITH_VALUES, path: str = "",
         return with_path(path[:40] + "...", "it is nested too deeply, or holds itself")
     if isinstance(value, (list, tuple)):
         for index, item in enumerate(cast("list[object]", value)):
-            if type(item) not in _LEAVES and (why := why_not_json(item, style, f"{path}[{index}]", depth + 1)):
+            if type(item) not in _LEAVES and (why := _why_not_json(item, style, f"{path}[{index}]", depth + 1)):
                 return why
         return None
     if isinstance(value, dict):
@@ -77,7 +108,7 @@ def why_not_json(value: object, style: ErrorStyle = WITH_VALUES, path: str = "",
                     path, f"the key {style.value(key)} is {with_article(type(key))}: annotate it, as in dict[int, str]"
                 )
             if type(item) not in _LEAVES and (
-                why := why_not_json(item, style, f"{path}[{style.value(key)}]", depth + 1)
+                why := _why_not_json(item, style, f"{path}[{style.value(key)}]", depth + 1)
             ):
                 return why
         return None
@@ -88,9 +119,9 @@ def _why_not_plain(value: object, style: ErrorStyle, path: str) -> str | None:
     if is_lazy_text(value):
         return None
     if (number := numpy_number(value)) is not None:
-        return why_not_json(number, style, path, 0)
+        return _why_not_json(number, style, path)
     if is_numeric_array(value):
-        return why_not_json(written(value), style, path)
+        return _why_not_json(written(value), style, path)
     kind = type(value)
     try:
         encode_value(value)
@@ -101,19 +132,26 @@ def _why_not_plain(value: object, style: ErrorStyle, path: str) -> str | None:
 
 def has_nan(value: object) -> bool:
     """Whether `value` contains a NaN or an infinity. msgspec would write both as null."""
+    with suppress(Exception):  # MessagePack has no form for some values, such as very large integers
+        if not _PACKED_NAN.search(_pack(value)):
+            return False
+    return _holds_nan(value)
+
+
+def _holds_nan(value: object) -> bool:
     if isinstance(value, float):
         return not isfinite(value)
     if isinstance(value, dict):
-        return any(map(has_nan, cast("dict[object, object]", value).values()))
+        return any(map(_holds_nan, cast("dict[object, object]", value).values()))
     if isinstance(value, (list, tuple)):
-        return any(map(has_nan, cast("list[object]", value)))
+        return any(map(_holds_nan, cast("list[object]", value)))
     if type(value) in _LEAVES or isinstance(value, (str, bytes)):
         return False
     if is_model(type(value)):
-        return has_nan(_dump_models(value))
+        return _holds_nan(_dump_models(value))
     if isinstance(value, (AbstractSet, msgspec.Struct)) or any(hasattr(value, mark) for mark in _FIELDS):
-        return has_nan(msgspec.to_builtins(value, enc_hook=_dump_models, str_keys=True))
-    return is_numeric_array(value) and has_nan(written(value))
+        return _holds_nan(msgspec.to_builtins(value, enc_hook=_dump_models, str_keys=True))
+    return is_numeric_array(value) and _holds_nan(written(value))
 
 
 def _dump_models(value: object) -> object:
@@ -123,6 +161,9 @@ def _dump_models(value: object) -> object:
         return cast("_Model", value).model_dump(warnings=False)
     except TypeError:  # the model contains a set of models, which cannot become a set of dicts
         return cast("_Model", value).model_dump(mode="json", warnings=False)
+
+
+_pack: Final = msgspec.msgpack.Encoder(enc_hook=_dump_models).encode
 
 
 class Placeholder:

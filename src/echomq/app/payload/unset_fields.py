@@ -7,10 +7,11 @@ set. So the envelope lists the fields that the sender did not set, and the worke
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Iterable, Mapping, Set
 from enum import Enum
+from functools import lru_cache
 from importlib import import_module
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from echomq.app.payload.json_values import field_names, is_model
 
@@ -20,15 +21,27 @@ Path: TypeAlias = tuple[int | str, ...]
 Unset: TypeAlias = list[tuple[Path, list[str]]]
 """For each model that has unset fields, its path and the JSON keys of those fields."""
 
+_Found: TypeAlias = tuple[Path, Any, dict[str, str]]
+"""A model's path, the model, and the `keys` of its layout."""
+
 _LEAVES: Final = frozenset({str, int, float, bool, type(None)})
+
+
+class _Layout(NamedTuple):
+    """What a model's class determines about its JSON."""
+
+    keys: dict[str, str]
+    """The JSON key of each serialized field, by the field's name."""
+    is_root: bool
 
 
 def find_unset(args: Iterable[object], kwargs: Mapping[str, object]) -> Unset:
     """Return the unset fields of all models in a call."""
     found: Unset = []
-    for path, model in _models([*enumerate(args), *kwargs.items()], ()):
-        if keys := [key for name, key in _keys(model).items() if name not in model.model_fields_set]:
-            found.append((path, keys))
+    for path, model, keys in models_in([*enumerate(args), *kwargs.items()]):
+        given = model.model_fields_set
+        if unset := [key for name, key in keys.items() if name not in given]:
+            found.append((path, unset))
     return found
 
 
@@ -38,19 +51,22 @@ def restore_unset(arguments: Iterable[tuple[int | str, object]], unset: Unset) -
     `arguments` holds (position or keyword as sent, value) pairs.
     """
     by_path = dict(unset)
-    for path, model in _models(arguments, ()):
-        if keys := by_path.get(path):
-            model.model_fields_set.difference_update(name for name, key in _keys(model).items() if key in keys)
+    for path, model, keys in models_in(arguments):
+        if listed := by_path.get(path):
+            given = model.model_fields_set
+            for name, key in keys.items():
+                if key in listed:
+                    given.discard(name)
 
 
 def parts_of(value: Any) -> Iterable[tuple[int | str, Any]]:
     """Return the items of a container or record, each with its JSON index or key. A root model's only key is `root`."""
     kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
-    if is_model(kind):
+    if layout := _layout(kind):
         # Read `__dict__`, because accessing a deprecated field as an attribute would emit a warning.
         fields: dict[str, object] = getattr(value, "__dict__", {})
         extra: dict[str, object] = getattr(value, "model_extra", None) or {}
-        return [*((key, fields.get(name)) for name, key in _keys(value).items()), *extra.items()]
+        return [*((key, fields.get(name)) for name, key in layout.keys.items()), *extra.items()]
     if issubclass(kind, list | tuple | deque):
         return enumerate[object](value)
     if issubclass(kind, Mapping):
@@ -67,20 +83,52 @@ def without_root(value: Any) -> Any:
     return without_root(value.root) if getattr(value.__class__, "__pydantic_root_model__", False) else value
 
 
-def _models(parts: Iterable[tuple[int | str, object]], above: Path) -> Iterator[tuple[Path, Any]]:
+def models_in(parts: Iterable[tuple[int | str, object]]) -> list[_Found]:
+    """Return the models at any depth in these (index or key, value) pairs, outermost first."""
+    found: list[_Found] = []
     for step, part in parts:
         if type(part) not in _LEAVES:
-            path, inner = (*above, step), without_root(part)
-            if is_model(type(part)):
-                yield path, inner if is_model(inner.__class__) else part
-            yield from _models(parts_of(inner), path)
+            _collect(part, (step,), found)
+    return found
 
 
-def _keys(model: Any) -> dict[str, str]:
-    """Map the name of each of a model's serialized fields to its key in JSON."""
+def _collect(value: Any, path: Path, found: list[_Found]) -> None:
+    """Add the models in `value` to `found`. This runs for every model and container, so it avoids generators."""
+    kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
+    parts: Iterable[tuple[int | str, Any]]
+    if kind is list:
+        parts = enumerate(value)
+    elif (layout := _layout(kind)) is None or not layout.keys:
+        parts = parts_of(value)
+    elif layout.is_root:
+        inner = without_root(value)
+        if _layout(inner.__class__) is None:
+            found.append((path, value, layout.keys))
+        _collect(inner, path, found)
+        return
+    else:
+        found.append((path, value, layout.keys))
+        fields = value.__dict__
+        for name, key in layout.keys.items():
+            if type(part := fields.get(name)) not in _LEAVES:
+                _collect(part, (*path, key), found)
+        if not (extra := getattr(value, "__pydantic_extra__", None)):
+            return
+        parts = extra.items()
+    for step, part in parts:
+        if type(part) not in _LEAVES:
+            _collect(part, (*path, step), found)
+
+
+@lru_cache(maxsize=1_024)
+def _layout(kind: type) -> _Layout | None:
+    """Return the layout of a model's class, or None for any other class."""
+    if not is_model(kind):
+        return None
     # `is_model` also accepts classes that only resemble pydantic models, and may lack this attribute.
-    fields: dict[str, Any] = getattr(model.__class__, "model_fields", {})
-    return {name: field.serialization_alias or name for name, field in fields.items() if not field.exclude}
+    fields: dict[str, Any] = getattr(kind, "model_fields", {})
+    keys = {name: field.serialization_alias or name for name, field in fields.items() if not field.exclude}
+    return _Layout(keys, getattr(kind, "__pydantic_root_model__", False))
 
 
 def _sort_key(value: object) -> bytes:
