@@ -110,8 +110,13 @@ def _still_unset(visit: Visit, call: Envelope, edited: _Edited) -> Unset:
                 has_moved = isinstance(step, int) and new[step : step + 1] != [old[step]] and old[step] in new
                 path.append(new.index(old[step]) if has_moved else step)
                 old, new = old[step], new[path[-1]]
-            unset.append(((*path, *steps), [key for key in keys if old == new or old.get(key) == new.get(key)]))
+            unset.append(((*path, *steps), [key for key in keys if old == new or _is_unchanged(key, old, new)]))
     return unset
+
+
+def _is_unchanged(key: str, old: dict[str, Any], new: dict[str, Any]) -> bool:
+    """Whether an edit kept a field's value. A field that is omitted, or sent under another key, may have changed."""
+    return key in old and old[key] == new.get(key)
 
 
 def _function(visit: Visit, call: Envelope) -> JobFunction[..., Any] | None:

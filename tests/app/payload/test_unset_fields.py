@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import random
 import zlib
+from base64 import b64decode
 from dataclasses import dataclass
 from enum import Enum
 from typing import Annotated, Literal, NamedTuple
@@ -18,9 +19,12 @@ from pydantic.alias_generators import to_camel
 from echomq import EchoMQ, Signal, chain, current_job, group, previous
 from echomq.app.inspect.send_again import send_again
 from echomq.app.jobs.gather_pairing import fingerprint, paired
+from echomq.app.jobs.step_values import StepValue
 from echomq.app.payload import encoding
 from echomq.app.payload.signature import Arguments
 from echomq.errors import PayloadTooLargeError
+from echomq.protocol.limits import MAX_MEMO_PAYLOADS
+from echomq.protocol.verbs.memo import split_type
 from support.apps import burst
 
 
@@ -245,3 +249,63 @@ def test_partial_model_sent_as_a_dict_stays_partial_in_results_and_signals(mq):
     waiting.signal(patched, update(Patch(name="a")))
     burst(mq)
     assert parent.get(0) == waiting.get(0) == {"name": "a"}
+
+
+def resumed_twice(mq, fetch, tree):
+    """Run a job that has a step and then waits. Return the step's value in both runs, and the signal's, `tree`."""
+    seen, go = [], Signal("go", Tree)
+
+    @mq.job(name="resumes")
+    def resumes() -> None:
+        seen.append(current_job().step("fetch", fetch))
+        seen.append(current_job().receive(go, timeout=3_600))
+
+    job = resumes.enqueue()
+    burst(mq)
+    job.signal(go, tree)
+    burst(mq)
+    job.get(0)
+    return seen
+
+
+@pytest.mark.parametrize("codec", [None, Zipped()])
+def test_steps_and_signals_keep_set_fields_in_a_later_run(server, queue, codec):
+    tree = random_tree(random.Random(1))
+
+    def fetch() -> Tree:
+        return tree
+
+    with EchoMQ(server.url, default_queue=queue, codec=codec) as mq:
+        assert described(resumed_twice(mq, fetch, tree)) == described([tree] * 3)
+
+
+def test_step_with_a_union_type_keeps_set_fields(mq):
+    def fetch() -> Cat | Patch:
+        return Patch(name=None)
+
+    assert described(resumed_twice(mq, fetch, Tree())[:2]) == described([Patch(name=None)] * 2)
+
+
+def test_step_stores_its_usual_json_after_a_type_name_that_lists_the_unset_fields():
+    data, _ = StepValue("the step", Patch, EchoMQ()).stored(Patch(name="ada"))
+    name, rest = split_type(data)
+    assert rest == b'{"name":"ada","e-mail":null,"active":true}'
+    assert json.loads(b64decode(name.removeprefix("|unset:"))) == [[[0], ["e-mail", "active"]]]
+
+
+def test_unset_fields_of_steps_do_not_count_towards_the_size_of_the_memo(server, queue):
+    def fetch() -> list[Patch]:
+        return [Patch()] * 20
+
+    size = len(encoding.encode_value(fetch()))
+    with EchoMQ(server.url, default_queue=queue, max_payload=size) as mq:
+
+        @mq.job(name="fills")
+        def fills() -> None:
+            for number in range(MAX_MEMO_PAYLOADS):
+                current_job().step(f"fetch:{number}", fetch)
+                current_job().sleep(f"pause:{number}", 0)
+
+        job = fills.enqueue()
+        burst(mq)
+        assert job.get(0) is None

@@ -26,14 +26,14 @@ from functools import partial
 from types import CoroutineType
 from typing import Any, Final, NoReturn, TypeVar
 
-from echomq.app.client.client import Client
+from echomq.app.client.client import Client, loss_warnings_of
 from echomq.app.errors import SerializationError
 from echomq.app.jobs.checked_calls import is_cleaning_up
 from echomq.app.jobs.memo_state import MemoState
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Suspended
 from echomq.app.jobs.step_values import StepValue, type_of_cursor
 from echomq.app.jobs.transactions import OpenTransaction, Transaction, atomic_blocks
-from echomq.app.payload.memo_values import MemoValue, words
+from echomq.app.payload.memo_values import MemoValue, unset_bytes, words
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import OverloadedError, StaleTokenError, StateError
@@ -63,11 +63,12 @@ _enclosing_steps: Final[ContextVar[frozenset[str]]] = ContextVar("echomq_steps",
 class Memo:
     """Gives a `JobContext` access to its run's memo. `active` is None in eager mode."""
 
-    __slots__ = ("_active", "_claimed", "_sessions", "_state", "entries", "id", "mq", "queue")
+    __slots__ = ("_active", "_claimed", "_name", "_sessions", "_state", "entries", "id", "mq", "queue")
 
     def __init__(
         self,
         mq: Client,
+        name: str,
         queue: str,
         claimed: Claimed,
         active: ActiveJob | None,
@@ -76,6 +77,7 @@ class Memo:
     ) -> None:
         self.mq, self.queue, self.id, self.entries = mq, queue, claimed.id, state.entries
         self._claimed, self._active, self._state, self._sessions = claimed, active, state, sessions
+        self._name = name
 
     @property
     def _token(self) -> int:
@@ -328,7 +330,7 @@ class Memo:
 
     def form(self, entry: str, annotation: Any) -> StepValue:
         """Return the encoder and decoder for an entry's value."""
-        return StepValue(words(entry), annotation, self.mq)
+        return StepValue(words(entry), annotation, self.mq, loss_warnings_of(self.mq, self._name))
 
     def cursor_form(self, entry: str, start: object) -> StepValue:
         """Return the encoder and decoder for a cursor's value, whose type is that of `start`."""
@@ -364,7 +366,7 @@ class Memo:
             )
             self.entries.update(entries | self.entries)
             state.names.update(entry for entry in entries if not entry.startswith(memo.OWN_PREFIX))
-            state.own_bytes = sum(len(data) for entry, data in entries.items() if entry.startswith(memo.OWN_PREFIX))
+            state.own_bytes = sum(_own_bytes(entry, data) for entry, data in entries.items())
             state.token = token
 
     def ask(self, entry: str | None = None) -> Plan[None]:
@@ -378,7 +380,7 @@ class Memo:
         state, max_bytes, asked_at = self._state, MAX_MEMO_PAYLOADS * self.mq.max_payload, time.monotonic()
         if entry.startswith("cursor:") and self._may_have_run_elsewhere():
             self.end(RELEASED)
-        own_bytes = state.own_bytes + (len(data) if entry.startswith(memo.OWN_PREFIX) else 0)
+        own_bytes = state.own_bytes + _own_bytes(entry, data) - _own_bytes(entry, self.entries.get(entry, b""))
         took_ms = state.age_ms - state.running[entry] if entry in state.running else None
         try:
             standing, was_there = yield memo.put(
@@ -450,6 +452,11 @@ class Memo:
         elif not (is_outage(error) or isinstance(error, OverloadedError)):
             self.end(error)
         self._check_not_ended()
+
+
+def _own_bytes(entry: str, data: bytes) -> int:
+    """Return how many of an entry's bytes are EchoMQ's own, and so don't count towards the memo's size limit."""
+    return len(data) if entry.startswith(memo.OWN_PREFIX) else unset_bytes(data)
 
 
 def _warn_if_rolled_back(job_id: str, entry: str, ended: Transaction) -> None:

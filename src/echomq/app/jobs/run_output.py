@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Self
 
+from echomq.app.client.client import loss_warnings_of
 from echomq.app.errors import SerializationError
 from echomq.app.jobs.job_context import JobContext, claim_of, current_job, run_of
 from echomq.app.jobs.output_writer import OutputWriter
@@ -67,7 +68,7 @@ class _RunOutput(Output):
         self._yielding = YieldingJob(job.id, job.name, run_of(job))
         self._mq = mq = claim_of(job)[0]
         annotation = return_annotation(function)
-        self._copier = MemoValue("the item", annotation, Codecs(None), mq.max_payload)
+        self._copier = MemoValue("the item", annotation, Codecs(None), mq.max_payload, loss_warnings_of(mq, job.name))
         self._encoder = MemoValue("the item", annotation, mq.codecs, mq.max_payload)
         self._yields_text = annotation == list[str] and mq.codecs.first is None
         self._bytes = 0

@@ -24,7 +24,9 @@ from echomq.app.errors import SerializationError
 from echomq.app.jobs import step_mocks
 from echomq.app.payload.adapted_types import uncarried_class
 from echomq.app.payload.arrays import names_array
-from echomq.app.payload.memo_values import MemoValue
+from echomq.app.payload.losses import LossWarnings
+from echomq.app.payload.memo_values import MemoValue, ValueWithUnset, unset_bytes
+from echomq.app.payload.model_input import encode_without_unset
 from echomq.app.payload.return_types import members_of
 from echomq.app.payload.signature import Parameter
 from echomq.protocol.verbs.memo import split_type, with_type
@@ -51,11 +53,11 @@ class NamedType:
 FRAMEWORK_TYPES: Final[list[NamedType]] = []
 
 
-class StepValue(MemoValue):
+class StepValue(ValueWithUnset):
     """A `MemoValue` that also stores the app's job handles, and UUIDs, times and decimals that aren't annotated."""
 
-    def __init__(self, what: str, annotation: Any, mq: Client) -> None:
-        super().__init__(what, annotation, mq.codecs, mq.max_payload)
+    def __init__(self, what: str, annotation: Any, mq: Client, losses: LossWarnings | None = None) -> None:
+        super().__init__(what, annotation, mq.codecs, mq.max_payload, losses)
         self._annotation, self._mq = annotation, mq
 
     def why_never_stored(self) -> str | None:
@@ -85,7 +87,7 @@ class StepValue(MemoValue):
 
     def restored(self, data: bytes) -> Any:
         name, rest = split_type(data)
-        if name is None:
+        if name is None or unset_bytes(data):
             return super().restored(data)
         if name == step_mocks.TYPE_NAME:
             return step_mocks.restored_mock(self._annotation)
@@ -122,10 +124,20 @@ class StepValue(MemoValue):
         member = self._members().get(name)
         if member is None and self._why_untyped is not None:
             raise SerializationError(f"{self._subject} does not fit the annotation, which no longer has {name[1:]}")
-        return MemoValue(self._job, member or self._annotation, self._codecs, self._max_bytes)
+        return _MemberValue(self._job, member or self._annotation, self._codecs, self._max_bytes, self._job_losses)
 
     def _form_of(self, name: str) -> MemoValue:
         return MemoValue(self._job, _TYPES.get(name, Any), self._codecs, self._max_bytes)
+
+
+class _MemberValue(MemoValue):
+    """The value of a step whose type is a union. It keeps its models' unset fields by omitting them from the JSON.
+
+    Release 0.5 accepts only the member's name before such a value, so the fields can't be listed there.
+    """
+
+    _keeps_unset = True
+    _encode = staticmethod(encode_without_unset)
 
 
 def _short_name(annotation: Any) -> str:

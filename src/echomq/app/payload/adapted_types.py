@@ -54,6 +54,12 @@ class Adapted:
             return {self.with_names(key): self.with_names(item) for key, item in value.items()}
         return [self.with_names(item) for item in value] if issubclass(kind, list | tuple | set | frozenset) else value
 
+    def custom_classes(self) -> Iterator[Any]:
+        """Yield the models, arrays and other types that need a hook, including those that a stand-in hides."""
+        for annotation in (self.annotation, *(hint for fields in self._fields.values() for hint in fields.values())):
+            for kind in _custom_classes(msgspec.inspect.type_info(annotation), set(), optional=True):
+                yield kind.array if isinstance(kind, StandIn) else kind
+
     def _adapt(self, annotation: Any) -> Any:
         if names_array(annotation):
             return _UNSUPPORTED_ARRAY if names_other_than_numbers(annotation) else annotation
@@ -100,7 +106,7 @@ class Adapted:
 def row_of(array: Any) -> StandIn:
     """Return the type of one job's result, for a batch function that returns an array."""
     row = _stand_in_for(object)
-    row.read = partial(read_row, array)
+    row.read, row.array = partial(read_row, array), array
     return row
 
 

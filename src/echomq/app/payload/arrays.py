@@ -29,6 +29,21 @@ def names_other_than_numbers(annotation: Any) -> bool:
     return (dtype := _dtype_of(annotation)) is not None and not _is_numeric(dtype)
 
 
+def leaves_dtype_open(annotation: Any) -> bool:
+    """Whether this is an array's annotation without a concrete dtype, so that numpy infers one from the numbers."""
+    return names_array(annotation) and _dtype_of(annotation) is None
+
+
+def mentions_array(annotation: Any) -> bool:
+    """Whether an annotation, or a type argument at any depth, is an array's."""
+    return names_array(annotation) or any(map(mentions_array, get_args(annotation)))
+
+
+def has_inferred_dtype(value: Any) -> bool:
+    """Whether `value` is an array with a dtype that numpy infers from Python's numbers."""
+    return is_numeric_array(value) and value.dtype in (int, float, "int64", "uint64")
+
+
 def read_array(annotation: Any, value: object) -> object:
     """Make an array from JSON. A float dtype may round the numbers; any other change raises `NotJsonError`."""
     numpy, dtype = sys.modules["numpy"], _dtype_of(annotation)

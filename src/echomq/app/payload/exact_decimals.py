@@ -16,7 +16,7 @@ from echomq.app.payload.unset_fields import parts_of, without_root
 
 def with_all_digits(parameter: Parameter, text: str, value: object) -> object:
     """Parse `text`, the JSON of `value`, again so that its decimals do not lose digits by passing through a float."""
-    if not parameter.may_hold_models():
+    if not parameter.may_hold_models:
         return value if parameter.parse is None else parameter.parse(text.encode())
     # Pydantic keeps a decimal's digits only if they come as a string.
     plain, digits = json.loads(text), json.loads(text, parse_float=str)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -188,6 +188,8 @@ class StandIn(type):
     """A class that replaces another in an annotation, so that msgspec passes its values to `read` for decoding."""
 
     read: Callable[[Any], object]
+    array: Any = None
+    """The annotation of the array, if this class stands for one of its rows."""
 
     def __instancecheck__(cls, instance: object) -> bool:
         return True
@@ -256,13 +258,13 @@ def why_changed_by_json(value: object, arrived: object, style: ErrorStyle = WITH
 
     A tuple may arrive as a list, and a plain JSON value as the annotated type.
     """
-    return None if _equal(value, arrived) else _difference(value, arrived, style, "")
+    return None if is_equal(value, arrived) else _difference(value, arrived, style, "")
 
 
 def _difference(value: Any, arrived: Any, style: ErrorStyle, path: str) -> str | None:
     if is_numeric_array(value) or is_numeric_array(arrived):
         return _array_difference(value, arrived, style, path)
-    if _equal(value, arrived) or _both_nan(value, arrived):
+    if is_equal(value, arrived) or _both_nan(value, arrived):
         return None
     if _both(_BYTES, value, arrived):
         return None if bytes(value) == bytes(arrived) else _mismatch(value, arrived, style, path)
@@ -330,10 +332,21 @@ def _pairs(
     more: Iterable[str] = getattr(value, "model_extra", None) or ()
     for name in names:
         step = f"[{style.value(name)}]" if name in more else f".{name}"
-        yield path + step, getattr(value, name, None), getattr(arrived, name, None)
+        yield path + step, _field(value, name), _field(arrived, name)
+
+
+def _field(record: object, name: str) -> object:
+    # Prefer `__dict__`, because accessing a model's deprecated field as an attribute would emit a warning.
+    fields: dict[str, object] = getattr(record, "__dict__", {}) if is_model(type(record)) else {}
+    return fields[name] if name in fields else getattr(record, name, None)
 
 
 def _mismatch(value: object, arrived: object, style: ErrorStyle, path: str) -> str:
+    if hasattr(value, "get_secret_value"):
+        why = f"{with_article(type(value))} is written as asterisks"
+        return with_path(path, f"{style.value(value)} arrives as {style.value(arrived)}, because {why}")
+    if _both((list, tuple), value, arrived):  # don't quote the items, which may be models with excluded fields
+        return with_path(path, f"of {len(cast('Sized', value))} items {len(cast('Sized', arrived))} arrive")
     if type(value) is type(arrived) or type(value) in _SCALARS:
         return with_path(path, f"{style.value(value)} arrives as {style.value(arrived)}")
     return with_path(
@@ -342,7 +355,8 @@ def _mismatch(value: object, arrived: object, style: ErrorStyle, path: str) -> s
     )
 
 
-def _equal(value: object, arrived: object) -> bool:
+def is_equal(value: object, arrived: object) -> bool:
+    """Like `==`, but False if the comparison raises, as it does for arrays."""
     try:
         return bool(value == arrived)
     except Exception:  # noqa: BLE001  (a value's own comparison may raise anything)
@@ -350,7 +364,7 @@ def _equal(value: object, arrived: object) -> bool:
 
 
 def _both_nan(value: object, arrived: object) -> bool:
-    return type(value) is type(arrived) and str(value) == str(arrived) and not _equal(value, value)
+    return type(value) is type(arrived) and str(value) == str(arrived) and not is_equal(value, value)
 
 
 def field_names(value: object) -> list[str] | None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Sized
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Any, Final, TypeAlias
 
 import msgspec
@@ -28,6 +28,8 @@ from echomq.app.payload.json_values import (
     why_changed_by_json,
     why_not_json,
 )
+from echomq.app.payload.losses import LossWarnings, may_lose
+from echomq.app.payload.model_input import encode_as_input, with_cause
 from echomq.app.payload.unset_fields import Unset, restore_unset
 from echomq.app.payload.value_errors import annotation_error, full_reason, reason_without_value
 from echomq.identity.text import cut
@@ -53,6 +55,12 @@ _Step: TypeAlias = tuple[int, str, Any, Callable[[object], object] | None]
 It has the argument's index, its name in error messages, and the `exact` and `convert` of its `Parameter`.
 """
 
+_Refusal: TypeAlias = tuple[str, str, Exception | None]
+"""What is wrong with an argument, the details, and the error that showed it."""
+
+Rewritten: TypeAlias = dict[int, msgspec.Raw]
+"""The JSON to send for the arguments whose models can't read their usual JSON, by the `id()` of the argument."""
+
 
 class MismatchError(EnvelopeError):
     """The arguments do not fit this worker's function. They may fit on a worker with another version of the code."""
@@ -64,8 +72,6 @@ class UnresolvedError(JobDefinitionError):
 
 class Parameter:
     """Converts JSON values to one parameter's annotated type."""
-
-    __slots__ = ("adapted", "annotation", "convert", "exact", "loose", "parse")
 
     def __init__(self, annotation: Any) -> None:
         self.annotation = annotation
@@ -81,11 +87,17 @@ class Parameter:
             self.parse = msgspec.json.Decoder(annotation, dec_hook=dec_hook).decode
             self.convert = _converter(annotation)
 
+    @cached_property
     def may_hold_models(self) -> bool:
         """Whether the parameter's values can contain pydantic models."""
         if self.convert is None or self.exact or "pydantic" not in sys.modules:
             return False
         return may_hold_models(self.adapted.annotation)
+
+    @cached_property
+    def may_lose(self) -> bool:
+        """Whether a value can lose something without being refused. This is lazy, as a model may be completed later."""
+        return self.convert is not None and not self.exact and any(map(may_lose, self.adapted.custom_classes()))
 
     def decode(self, value: object) -> object:
         """Convert `value` to the annotated type. Errors from msgspec propagate."""
@@ -144,8 +156,9 @@ class Arguments:
         """The number of parameters that senders pass, which excludes the injected ones."""
         self.names_enums = any(converter.adapted.enums for converter in self._parameters.values())
         """Whether a call must go through `with_names` before it is encoded."""
-        self.has_models = any(converter.may_hold_models() for converter in self._parameters.values())
+        self.has_models = any(converter.may_hold_models for converter in self._parameters.values())
         """Whether a call can contain pydantic models, whose unset fields must then be listed in the envelope."""
+        self._losses = LossWarnings(job)
         self._plan = lru_cache(_MAX_CACHED_SHAPES)(self._plan_call)
         parameters = self._signature.parameters.values()
         self._positional = [
@@ -166,18 +179,23 @@ class Arguments:
         parameters = self._signature.parameters
         return [(parameter, self._parameters[name].annotation) for name, parameter in parameters.items()]
 
-    def encode_arguments(self, args: tuple[object, ...], kwargs: dict[str, object]) -> None:
-        """Validate a call before it is sent. Raises `TypeError` or `SerializationError`."""
+    def encode_arguments(self, args: tuple[object, ...], kwargs: dict[str, object]) -> Rewritten | None:
+        """Validate a call before it is sent. Raises `TypeError` or `SerializationError`.
+
+        Return the arguments that can't be sent as their usual JSON, if there are any.
+        """
         if not kwargs and self.exact == tuple(map(type, args)):
-            return
+            return None
+        rewritten: Rewritten = {}
         if self._is_positional(args, kwargs):  # hot path, so no generator
             for (name, parameter), value in zip(self._positional, args, strict=False):
                 if parameter.exact is not type(value):
-                    self._check(name, parameter, value)
-            return
+                    self._check(name, parameter, value, rewritten)
+            return rewritten
         for name, parameter, value in self._iter_arguments(args, kwargs):
             if parameter.exact is not type(value):
-                self._check(name, parameter, value)
+                self._check(name, parameter, value, rewritten)
+        return rewritten
 
     def with_names(
         self, args: tuple[object, ...], kwargs: dict[str, object]
@@ -310,7 +328,7 @@ class Arguments:
                 case True:
                     yield from ((key, parameter, item) for key, item in value.items())
 
-    def _check(self, name: str, parameter: Parameter, value: object) -> None:
+    def _check(self, name: str, parameter: Parameter, value: object, rewritten: Rewritten) -> None:
         if value is EMPTY:
             return
         if parameter.convert is None and type(value) in _EXACT:
@@ -326,17 +344,29 @@ class Arguments:
             raise self._unserialisable(name, full_reason(error)) from error
         if hidden:
             raise self._unserialisable(name, "it holds a NaN or an infinity, which have no form in JSON")
-        try:
-            arrived = parameter.decode(_decode(encoded))
-        except Exception as error:
-            raise SerializationError(
-                f"argument {name!r} of job {self.job!r} does not fit its annotation: {full_reason(error)}"
-            ) from error
-        if why := why_changed_by_json(value, arrived):
-            raise SerializationError(f"argument {name!r} of job {self.job!r} would arrive altered: {why}")
+        arrived, refusal = _read_back(parameter, value, encoded)
+        if refusal and parameter.may_hold_models:
+            rewritten[id(value)] = msgspec.Raw(encoded := encode_as_input(sent))
+            arrived, refusal = _read_back(parameter, value, encoded)
+        if refusal:
+            verdict, why, cause = refusal
+            why = with_cause(value, why) if parameter.may_hold_models else why
+            raise SerializationError(f"argument {name!r} of job {self.job!r} {verdict}: {why}") from cause
+        if parameter.may_lose:
+            self._losses.check(parameter, f"argument {name!r}", value, arrived, keeps_unset=True)
 
     def _unserialisable(self, name: str, why: str) -> SerializationError:
         return SerializationError(f"argument {name!r} of job {self.job!r} cannot be serialised: {why}")
+
+
+def _read_back(parameter: Parameter, value: object, encoded: bytes) -> tuple[object, _Refusal | None]:
+    """Decode an argument as a worker would. Return the outcome, and a refusal unless that matches `value`."""
+    try:
+        arrived = parameter.decode(_decode(encoded))
+    except Exception as error:  # noqa: BLE001  (a model's own checks may raise anything)
+        return None, ("does not fit its annotation", full_reason(error), error)
+    why = why_changed_by_json(value, arrived)
+    return arrived, ("would arrive altered", why, None) if why else None
 
 
 def _sent_positions(steps: list[_Step], count: int, keywords: Iterable[str]) -> list[int | str]:

@@ -1,0 +1,94 @@
+"""Warns of what a value loses in JSON although it is accepted: excluded fields, and an array's dtype.
+
+Such values are not refused, because many programs don't depend on what is lost. A warning never contains a value.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections.abc import Hashable, Iterator, Mapping, Set
+from typing import Any, Final
+
+from echomq.app.payload.arrays import has_inferred_dtype, is_numeric_array, leaves_dtype_open, mentions_array
+from echomq.app.payload.json_values import is_equal, is_model
+from echomq.app.payload.unset_fields import parts_of, without_root
+
+_log: Final = logging.getLogger("echomq")
+
+_LEAVES: Final = frozenset({str, int, float, bool, type(None)})
+
+
+class LossWarnings:
+    """Logs one job's warnings, at most one for each of its parameters or types of value."""
+
+    def __init__(self, job: str) -> None:
+        self._of_job = f" of job {job!r}" if job else ""  # a handle that was found by its id has no name
+        self._warned = set[Hashable]()
+
+    def check(self, key: Hashable, subject: str, value: object, arrived: object, *, keeps_unset: bool) -> None:
+        """Warn if `arrived`, the decoded copy of `value`, has lost something, unless `key` has had its warning.
+
+        `keeps_unset` is whether the models' `model_fields_set` is meant to arrive.
+        """
+        if key not in self._warned and (lost := dict.fromkeys(_losses(value, arrived, "it", keeps_unset))):
+            self._warned.add(key)
+            _log.warning("%s%s arrives changed: %s", subject, self._of_job, "; ".join(lost))
+
+
+def may_lose(kind: Any) -> bool:
+    """Whether values of this model or array type need `LossWarnings.check`. Most models don't."""
+    if not is_model(kind):
+        return leaves_dtype_open(kind)
+    try:
+        return _schema_may_lose(getattr(kind, "__pydantic_core_schema__", None))
+    except Exception:  # noqa: BLE001  (the model is not fully defined yet)
+        return True
+
+
+def _schema_may_lose(schema: Any) -> bool:
+    """Search a core schema, which includes all nested models, for one that can lose something."""
+    if not isinstance(schema, Mapping):
+        return isinstance(schema, list | tuple) and any(map(_schema_may_lose, schema))
+    kind: Any = schema.get("cls")
+    if is_model(kind) and ("serialization" in schema or any(map(_field_may_lose, kind.model_fields.values()))):
+        return True
+    return any(map(_schema_may_lose, schema.values()))
+
+
+def _field_may_lose(field: Any) -> bool:
+    is_excluded = field.exclude or getattr(field, "exclude_if", None)
+    return bool(is_excluded or field.validation_alias != field.serialization_alias or mentions_array(field.annotation))
+
+
+def _losses(value: Any, arrived: Any, where: str, keeps_unset: bool) -> Iterator[str]:
+    """Describe each loss with its remedy. `where` names the field that holds `value`."""
+    value, arrived = without_root(value), without_root(arrived)
+    if is_numeric_array(value) and has_inferred_dtype(arrived) and value.dtype != arrived.dtype:
+        yield (
+            f"{where} holds an array of {value.dtype} that becomes {arrived.dtype}, so name the dtype, as in "
+            f"NDArray[np.{value.dtype.type.__name__}], or set it in the model's validator"
+        )
+    if isinstance(value, Set) and "pydantic" not in sys.modules:
+        return  # only a model can lose something in a set, and `parts_of` needs pydantic to order the members
+    if is_model(type(value)) and is_model(type(arrived)):
+        yield from _lost_fields(value, arrived, keeps_unset)
+    is_record, arrived_parts = not isinstance(value, Mapping), dict(parts_of(arrived))
+    for key, part in parts_of(value):
+        if type(part) not in _LEAVES:
+            # The keys of a mapping, and a model's extra fields, are the user's data, which a log must not show.
+            is_field = is_record and isinstance(key, str) and key not in (getattr(value, "model_extra", None) or ())
+            inner = f"{type(value).__name__}.{key}" if is_field else where
+            yield from _losses(part, arrived_parts.get(key), inner, keeps_unset)
+
+
+def _lost_fields(model: Any, arrived: Any, keeps_unset: bool) -> Iterator[str]:
+    for name, field in getattr(type(model), "model_fields", {}).items():
+        where = f"{type(model).__name__}.{name}"
+        if field.exclude:
+            if not is_equal(model.__dict__.get(name), arrived.__dict__.get(name)):
+                yield f"{where} is excluded and gets its default, so remove exclude=True or pass the value separately"
+        elif keeps_unset and name in model.model_fields_set and name not in arrived.model_fields_set:
+            yield f"{where} is no longer in model_fields_set, so let the model write it under a key that it also reads"
+    if len(getattr(arrived, "model_extra", None) or ()) > len(getattr(model, "model_extra", None) or ()):
+        yield f"{type(model).__name__} gains extra fields, so let the model write each under a key that it also reads"

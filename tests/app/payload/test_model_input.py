@@ -1,0 +1,117 @@
+"""The JSON of models that can't read their usual JSON, and the warnings of `losses.py`.
+
+`test_model_table.py` checks what arrives for each feature of pydantic.
+"""
+
+import json
+from collections.abc import Iterator
+
+import numpy as np
+import pytest
+from numpy.typing import NDArray
+from pydantic import BaseModel, Field
+
+from echomq import chain, current_job, previous
+from echomq.app.payload import encoding
+from echomq.app.payload.return_values import ReturnValue
+from echomq.app.payload.signature import Arguments
+from echomq.app.payload.user_codecs import Codecs
+from echomq.errors import ResultError
+from support.apps import burst
+
+
+class Outgoing(BaseModel):
+    user_id: int = Field(0, serialization_alias="userId")
+
+
+class Required(BaseModel):
+    user_id: int = Field(serialization_alias="userId")
+
+
+class Patch(BaseModel):
+    name: str = None
+    region: str = "eu"
+
+
+class Purge(BaseModel):
+    token: str = Field("", exclude=True)
+
+
+def test_only_the_models_that_need_it_are_rewritten_and_as_few_defaults_as_possible_are_omitted():
+    def take(users: list[Outgoing], patch: Patch): ...
+
+    payload = encoding.encode(Arguments("take", take), ([Outgoing(), Outgoing(user_id=1)],), {"patch": Patch()})
+    sent = json.loads(payload)
+    assert (sent["args"], sent["kwargs"]) == ([[{"userId": 0}, {"user_id": 1}]], {"patch": {"region": "eu"}})
+
+
+def test_rewritten_result_keeps_its_output_keys_for_readers_of_plain_json(mq):
+    @mq.job(name="fetch")
+    def fetch() -> Required:
+        return Required(user_id=1)
+
+    @mq.job(name="read")
+    def read(user: Required, plain: dict) -> list[int]:
+        return [user.user_id, plain["userId"]]
+
+    flow = chain(fetch.s(), read.s(previous(), previous())).enqueue()
+    burst(mq)
+    assert flow.get(0) == [1, 1]
+
+
+def test_result_that_is_too_large_when_rewritten_is_stored_as_its_usual_json(caplog):
+    def fetch() -> Required: ...
+
+    returns = ReturnValue("fetch", fetch, Codecs(None), 12)
+    data = returns.encoded(Required(user_id=1))
+    assert data == b'{"userId":1}'
+    assert "is kept only as plain JSON: it is 24 bytes" in caplog.text
+    with pytest.raises(ResultError):
+        returns.value(data)
+
+
+def test_item_has_the_same_json_alone_as_in_the_result():
+    """A listener compares the two, and would otherwise conclude that the job has run again."""
+
+    def produce() -> Iterator[Outgoing]: ...
+
+    returns, items = ReturnValue("produce", produce, Codecs(None), 1_000), [Outgoing(), Outgoing(user_id=1)]
+    assert json.loads(returns.encoded(items)) == [json.loads(returns.encoded([item]))[0] for item in items]
+
+
+def test_each_parameter_warns_once_and_an_excluded_value_is_neither_sent_nor_logged(caplog):
+    def take(first: Purge, second: np.ndarray): ...
+
+    arguments = Arguments("take", take)
+    for dtype in ("int16", "uint8"):
+        assert b"hunter2" not in encoding.encode(arguments, (Purge(token="hunter2"), np.ones(2, dtype)), {})
+    assert caplog.messages == [
+        (
+            "argument 'first' of job 'take' arrives changed: Purge.token is excluded and gets its default, so remove "
+            "exclude=True or pass the value separately"
+        ),
+        (
+            "argument 'second' of job 'take' arrives changed: it holds an array of int16 that becomes int64, so name the "
+            "dtype, as in NDArray[np.int16], or set it in the model's validator"
+        ),
+    ]
+
+
+def test_steps_in_a_loop_warn_once(mq, caplog):
+    def fetch() -> Purge:
+        return Purge(token="hunter2")
+
+    mq.job(name="loops")(lambda: [current_job().step(f"page:{n}", fetch).token for n in range(3)]).enqueue()
+    burst(mq)
+    assert caplog.text.count("arrives changed") == caplog.text.count("step 'page:0' of job 'loops' arrives") == 1
+
+
+@pytest.mark.parametrize(("annotation", "warnings"), [(np.ndarray, 1), (NDArray[np.float64], 0)])
+def test_row_of_a_batch_result_warns_unless_its_dtype_is_named(mq, caplog, annotation, warnings):
+    @mq.batch(name="embed", queue=mq.default_queue, size=2)
+    def embed(texts: list[str]) -> annotation:
+        return np.ones((len(texts), 2), "float32")
+
+    embed.enqueue("a")
+    burst(mq)
+    assert caplog.text.count("float32 that becomes float64") == warnings
