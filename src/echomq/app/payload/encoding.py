@@ -90,11 +90,11 @@ def encode(
 
     `more` has the envelope fields set by options (protocol §13).
     """
-    rewritten = arguments.encode_arguments(args, kwargs)
+    checked = arguments.encode_arguments(args, kwargs)
     unset = find_unset(args, kwargs) if arguments.has_models else None
-    if rewritten:
-        args = tuple(rewritten.get(id(value), value) for value in args)
-        kwargs = {name: rewritten.get(id(value), value) for name, value in kwargs.items()}
+    if checked:
+        args = tuple(checked.get(id(value), value) for value in args)
+        kwargs = {name: checked.get(id(value), value) for name, value in kwargs.items()}
     if arguments.names_enums:
         args, kwargs = arguments.with_names(args, kwargs)
     try:

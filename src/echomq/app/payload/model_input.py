@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Mapping, Set
 from contextlib import suppress
-from dataclasses import dataclass
 from enum import Enum, auto
 from functools import partial
 from typing import Any, Final
@@ -31,8 +30,7 @@ class _Omit(Enum):
     ALL_DEFAULTS = auto()
 
 
-@dataclass(frozen=True, slots=True)
-class _Form:
+class _Form(msgspec.Struct, frozen=True):
     """One way to rewrite a model's JSON as input."""
 
     omit: _Omit
@@ -133,7 +131,7 @@ def with_cause(value: object, why: str) -> str:
 
     If an excluded field is the cause, `why` is dropped, because it may quote that field's value.
     """
-    models = [model for _, model, _ in models_in([(0, value)])]
+    models = models_in([(0, value)]).values()
     for model in models:
         for name, field in type(model).model_fields.items():
             if _is_missing(field, model.__dict__.get(name)):

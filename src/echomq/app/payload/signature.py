@@ -58,8 +58,8 @@ It has the argument's index, its name in error messages, and the `exact` and `co
 _Refusal: TypeAlias = tuple[str, str, Exception | None]
 """What is wrong with an argument, the details, and the error that showed it."""
 
-Rewritten: TypeAlias = dict[int, msgspec.Raw]
-"""The JSON to send for the arguments whose models can't read their usual JSON, by the `id()` of the argument."""
+CheckedJson: TypeAlias = dict[int, msgspec.Raw]
+"""The JSON that has passed the check and must be sent, by the `id()` of the argument."""
 
 
 class MismatchError(EnvelopeError):
@@ -179,23 +179,23 @@ class Arguments:
         parameters = self._signature.parameters
         return [(parameter, self._parameters[name].annotation) for name, parameter in parameters.items()]
 
-    def encode_arguments(self, args: tuple[object, ...], kwargs: dict[str, object]) -> Rewritten | None:
+    def encode_arguments(self, args: tuple[object, ...], kwargs: dict[str, object]) -> CheckedJson | None:
         """Validate a call before it is sent. Raises `TypeError` or `SerializationError`.
 
-        Return the arguments that can't be sent as their usual JSON, if there are any.
+        Return the JSON of the arguments that can hold models.
         """
         if not kwargs and self.exact == tuple(map(type, args)):
             return None
-        rewritten: Rewritten = {}
+        checked: CheckedJson = {}
         if self._is_positional(args, kwargs):  # hot path, so no generator
             for (name, parameter), value in zip(self._positional, args, strict=False):
                 if parameter.exact is not type(value):
-                    self._check(name, parameter, value, rewritten)
-            return rewritten
+                    self._check(name, parameter, value, checked)
+            return checked
         for name, parameter, value in self._iter_arguments(args, kwargs):
             if parameter.exact is not type(value):
-                self._check(name, parameter, value, rewritten)
-        return rewritten
+                self._check(name, parameter, value, checked)
+        return checked
 
     def with_names(
         self, args: tuple[object, ...], kwargs: dict[str, object]
@@ -328,7 +328,7 @@ class Arguments:
                 case True:
                     yield from ((key, parameter, item) for key, item in value.items())
 
-    def _check(self, name: str, parameter: Parameter, value: object, rewritten: Rewritten) -> None:
+    def _check(self, name: str, parameter: Parameter, value: object, checked: CheckedJson) -> None:
         if value is EMPTY:
             return
         if parameter.convert is None and type(value) in _EXACT:
@@ -345,9 +345,10 @@ class Arguments:
         if hidden:
             raise self._unserialisable(name, "it holds a NaN or an infinity, which have no form in JSON")
         arrived, refusal = _read_back(parameter, value, encoded)
-        if refusal and parameter.may_hold_models:
-            rewritten[id(value)] = msgspec.Raw(encoded := encode_as_input(sent))
-            arrived, refusal = _read_back(parameter, value, encoded)
+        if parameter.may_hold_models:
+            if refusal:
+                arrived, refusal = _read_back(parameter, value, encoded := encode_as_input(sent))
+            checked[id(value)] = msgspec.Raw(encoded)
         if refusal:
             verdict, why, cause = refusal
             why = with_cause(value, why) if parameter.may_hold_models else why

@@ -8,10 +8,14 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Set
+from datetime import date, datetime
+from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
 from importlib import import_module
-from typing import Any, Final, NamedTuple, TypeAlias
+from types import UnionType
+from typing import Any, Final, NamedTuple, TypeAlias, Union, get_args, get_origin
+from uuid import UUID
 
 from echomq.app.payload.json_values import field_names, is_model
 
@@ -21,10 +25,8 @@ Path: TypeAlias = tuple[int | str, ...]
 Unset: TypeAlias = list[tuple[Path, list[str]]]
 """For each model that has unset fields, its path and the JSON keys of those fields."""
 
-_Found: TypeAlias = tuple[Path, Any, dict[str, str]]
-"""A model's path, the model, and the `keys` of its layout."""
-
 _LEAVES: Final = frozenset({str, int, float, bool, type(None)})
+_SCALARS: Final = (*_LEAVES, bytes, date, datetime, Decimal, UUID)
 
 
 class _Layout(NamedTuple):
@@ -32,17 +34,24 @@ class _Layout(NamedTuple):
 
     keys: dict[str, str]
     """The JSON key of each serialized field, by the field's name."""
+    nested: list[tuple[str, str]]
+    """The name and key of each of those fields whose annotation allows a model in it."""
     is_root: bool
 
 
 def find_unset(args: Iterable[object], kwargs: Mapping[str, object]) -> Unset:
     """Return the unset fields of all models in a call."""
     found: Unset = []
-    for path, model, keys in models_in([*enumerate(args), *kwargs.items()]):
-        given = model.model_fields_set
-        if unset := [key for name, key in keys.items() if name not in given]:
-            found.append((path, unset))
+    for path, model in models_in([*enumerate(args), *kwargs.items()]).items():
+        if keys := _unset_keys(model.__class__, *model.model_fields_set):
+            found.append((path, keys))
     return found
+
+
+@lru_cache(maxsize=1_024)
+def _unset_keys(kind: type, *given: str) -> list[str]:
+    """Return the JSON keys of a model's fields other than those `given`. Callers share the list."""
+    return [key for name, key in _keys(kind).items() if name not in given]
 
 
 def restore_unset(arguments: Iterable[tuple[int | str, object]], unset: Unset) -> None:
@@ -50,13 +59,16 @@ def restore_unset(arguments: Iterable[tuple[int | str, object]], unset: Unset) -
 
     `arguments` holds (position or keyword as sent, value) pairs.
     """
-    by_path = dict(unset)
-    for path, model, keys in models_in(arguments):
-        if listed := by_path.get(path):
-            given = model.model_fields_set
-            for name, key in keys.items():
-                if key in listed:
-                    given.discard(name)
+    models = models_in(arguments)
+    for path, keys in unset:
+        if (model := models.get(path)) is not None:
+            model.model_fields_set.difference_update(_names(model.__class__, *keys))
+
+
+@lru_cache(maxsize=1_024)
+def _names(kind: type, *keys: str) -> list[str]:
+    """Return the names of a model's fields that have these JSON keys."""
+    return [name for name, key in _keys(kind).items() if key in keys]
 
 
 def parts_of(value: Any) -> Iterable[tuple[int | str, Any]]:
@@ -83,16 +95,16 @@ def without_root(value: Any) -> Any:
     return without_root(value.root) if getattr(value.__class__, "__pydantic_root_model__", False) else value
 
 
-def models_in(parts: Iterable[tuple[int | str, object]]) -> list[_Found]:
-    """Return the models at any depth in these (index or key, value) pairs, outermost first."""
-    found: list[_Found] = []
+def models_in(parts: Iterable[tuple[int | str, object]]) -> dict[Path, Any]:
+    """Return the models at any depth in these (index or key, value) pairs, by their paths."""
+    found: dict[Path, Any] = {}
     for step, part in parts:
         if type(part) not in _LEAVES:
             _collect(part, (step,), found)
     return found
 
 
-def _collect(value: Any, path: Path, found: list[_Found]) -> None:
+def _collect(value: Any, path: Path, found: dict[Path, Any]) -> None:
     """Add the models in `value` to `found`. This runs for every model and container, so it avoids generators."""
     kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
     parts: Iterable[tuple[int | str, Any]]
@@ -101,16 +113,13 @@ def _collect(value: Any, path: Path, found: list[_Found]) -> None:
     elif (layout := _layout(kind)) is None or not layout.keys:
         parts = parts_of(value)
     elif layout.is_root:
-        inner = without_root(value)
-        if _layout(inner.__class__) is None:
-            found.append((path, value, layout.keys))
-        _collect(inner, path, found)
+        found[path] = value
+        _collect(without_root(value), path, found)  # a model that it wraps has the same path, and takes its place
         return
     else:
-        found.append((path, value, layout.keys))
-        fields = value.__dict__
-        for name, key in layout.keys.items():
-            if type(part := fields.get(name)) not in _LEAVES:
+        found[path] = value
+        for name, key in layout.nested:
+            if type(part := value.__dict__.get(name)) not in _LEAVES:
                 _collect(part, (*path, key), found)
         if not (extra := getattr(value, "__pydantic_extra__", None)):
             return
@@ -121,14 +130,27 @@ def _collect(value: Any, path: Path, found: list[_Found]) -> None:
 
 
 @lru_cache(maxsize=1_024)
-def _layout(kind: type) -> _Layout | None:
+def _layout(kind: Any) -> _Layout | None:
     """Return the layout of a model's class, or None for any other class."""
     if not is_model(kind):
         return None
+    keys = _keys(kind)
+    nested = [(name, key) for name, key in keys.items() if not _is_flat(kind.model_fields[name].annotation)]
+    return _Layout(keys, nested, getattr(kind, "__pydantic_root_model__", False))
+
+
+def _keys(kind: Any) -> dict[str, str]:
+    """Map the name of each of a model's serialized fields to its key in JSON."""
     # `is_model` also accepts classes that only resemble pydantic models, and may lack this attribute.
     fields: dict[str, Any] = getattr(kind, "model_fields", {})
-    keys = {name: field.serialization_alias or name for name, field in fields.items() if not field.exclude}
-    return _Layout(keys, getattr(kind, "__pydantic_root_model__", False))
+    return {name: field.serialization_alias or name for name, field in fields.items() if not field.exclude}
+
+
+def _is_flat(annotation: Any) -> bool:
+    """Whether an annotation names only scalars and containers of them. If unsure, return False."""
+    if get_origin(annotation) in (list, set, frozenset, dict, Union, UnionType) and get_args(annotation):
+        return all(map(_is_flat, get_args(annotation)))
+    return annotation in _SCALARS
 
 
 def _sort_key(value: object) -> bytes:
