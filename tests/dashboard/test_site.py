@@ -14,7 +14,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pytest
-from pydantic import BaseModel
+from pydantic import BaseModel, Field
 
 from echomq import Depends, EchoMQ, Every, Worker, chain, flow, group, jobs, mint, workers
 from echomq.app.inspect.queues import queue_infos
@@ -148,6 +148,10 @@ class Patch(BaseModel):
     email: str | None = None
 
 
+class AliasedPatch(BaseModel):
+    email: str = Field(None, validation_alias="mail")
+
+
 @pytest.mark.parametrize(
     ("edited", "expected"),
     [
@@ -168,6 +172,20 @@ def test_a_changed_copy_leaves_untouched_fields_unset(mq: EchoMQ, edited: str, e
     show(mq, f"job?id={job.id}").press("Run a changed copy").press("Run the copy", call=[edited])
     Worker(mq, burst=True).run()
     assert seen == [expected]
+
+
+def test_a_changed_copy_sets_a_field_that_is_added_under_its_validation_alias(mq: EchoMQ) -> None:
+    seen = []
+
+    @mq.job(name="update")
+    def update(patch: AliasedPatch) -> None:
+        seen.append(patch.model_dump(exclude_unset=True))
+
+    job = update.enqueue(AliasedPatch())
+    kill_next(mq, "Refused")
+    show(mq, f"job?id={job.id}").press("Run a changed copy").press("Run the copy", call=['{"args": [{"mail": "a"}]}'])
+    Worker(mq, burst=True).run()
+    assert seen == [{"email": "a"}]
 
 
 def test_worker_load_failure_shows_on_the_overview_job_and_workers_pages(mq: EchoMQ, queue: str, send: Any) -> None:

@@ -182,6 +182,24 @@ def test_invalid_or_unannotated_model_is_rejected_before_sending(annotation: Any
         sent(annotation, value)
 
 
+@dataclass
+class Reading:
+    count: int
+    raw: bytes = b""
+    level: float | None = field(default=None, compare=False)
+
+
+@pytest.mark.parametrize("count", [1, 2**70])
+def test_nan_is_rejected_in_a_field_that_equality_ignores(count: int) -> None:
+    with pytest.raises(SerializationError, match="it holds a NaN"):
+        sent(Reading, Reading(count, level=math.nan))
+
+
+def test_bytes_that_look_like_a_packed_nan_are_sent() -> None:
+    reading = Reading(1, msgspec.msgpack.encode(math.nan))
+    assert sent(Reading, reading) == reading
+
+
 def test_incoming_payload_is_validated_by_the_pydantic_model() -> None:
     takes = arguments(Order)
     assert takes.decode_arguments([{"no": 5}], {}) == ((Order(no=5),), {})

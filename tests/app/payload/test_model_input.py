@@ -5,6 +5,7 @@
 
 import json
 from collections.abc import Iterator
+from typing import Literal
 
 import numpy as np
 import pytest
@@ -91,10 +92,16 @@ def test_each_parameter_warns_once_and_an_excluded_value_is_neither_sent_nor_log
             "exclude=True or pass the value separately"
         ),
         (
-            "argument 'second' of job 'take' arrives changed: it holds an array of int16 that becomes int64, so name the "
-            "dtype, as in NDArray[np.int16], or set it in the model's validator"
+            "argument 'second' of job 'take' arrives changed: it holds an array of int16 that becomes int64, so name "
+            "the dtype, as in NDArray[np.int16], or set it in the model's validator"
         ),
     ]
+
+
+def test_result_with_a_literal_of_numbers_and_text_is_stored():
+    def fetch() -> Literal["a", 1]: ...
+
+    assert ReturnValue("fetch", fetch, Codecs(None), 100).encoded(1) == b"1"
 
 
 def test_steps_in_a_loop_warn_once(mq, caplog):

@@ -19,7 +19,7 @@ from pydantic.alias_generators import to_camel
 from echomq import EchoMQ, Signal, chain, current_job, group, previous
 from echomq.app.inspect.send_again import send_again
 from echomq.app.jobs.gather_pairing import fingerprint, paired
-from echomq.app.jobs.step_values import StepValue
+from echomq.app.jobs.step_values import StepValue, split_unset
 from echomq.app.payload import encoding
 from echomq.app.payload.signature import Arguments
 from echomq.errors import PayloadTooLargeError
@@ -280,17 +280,27 @@ def test_steps_and_signals_keep_set_fields_in_a_later_run(server, queue, codec):
 
 
 def test_step_with_a_union_type_keeps_set_fields(mq):
-    def fetch() -> Cat | Patch:
-        return Patch(name=None)
+    tree = Tree(pet=Dog())
 
-    assert described(resumed_twice(mq, fetch, Tree())[:2]) == described([Patch(name=None)] * 2)
+    def fetch() -> Cat | Tree:
+        return tree
+
+    assert described(resumed_twice(mq, fetch, tree)) == described([tree] * 3)
+    with mq.eager():
+        job = mq.job(name="eager")(lambda: sorted(current_job().step("fetch", fetch).model_fields_set))
+        assert job.enqueue().get(0) == ["pet"]
+
+
+def test_step_with_a_union_type_records_only_the_name_of_the_member_before_its_usual_json():
+    data, _ = StepValue("the step", Cat | Dog, EchoMQ()).stored(Dog())
+    assert split_unset(data)[0] == b'=|Dog {"kind":"dog","age":0}'
 
 
 def test_step_stores_its_usual_json_after_a_type_name_that_lists_the_unset_fields():
     data, _ = StepValue("the step", Patch, EchoMQ()).stored(Patch(name="ada"))
     name, rest = split_type(data)
     assert rest == b'{"name":"ada","e-mail":null,"active":true}'
-    assert json.loads(b64decode(name.removeprefix("|unset:"))) == [[[0], ["e-mail", "active"]]]
+    assert json.loads(zlib.decompress(b64decode(name.removeprefix("|unset:")))) == [[[0], ["e-mail", "active"]]]
 
 
 def test_unset_fields_of_steps_do_not_count_towards_the_size_of_the_memo(server, queue):

@@ -23,6 +23,7 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
+from hashlib import sha256
 from types import CoroutineType
 from typing import Any, Final, NoReturn, TypeVar
 
@@ -31,7 +32,7 @@ from echomq.app.errors import SerializationError
 from echomq.app.jobs.checked_calls import is_cleaning_up
 from echomq.app.jobs.memo_state import MemoState
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Suspended
-from echomq.app.jobs.step_values import StepValue, type_of_cursor
+from echomq.app.jobs.step_values import StepValue, split_unset, type_of_cursor, with_unset
 from echomq.app.jobs.transactions import OpenTransaction, Transaction, atomic_blocks
 from echomq.app.payload.memo_values import MemoValue, unset_bytes, words
 from echomq.identity.errors import EchoMQError, InvalidInputError
@@ -349,8 +350,11 @@ class Memo:
         If the value has the wrong type, the attempt fails but the job is not dead, as the next worker's code may
         differ.
         """
+        data = self.entries[entry]
+        if data.startswith(b"=") and (unset := self.entries.get(_unset_entry(entry, data))):
+            data = with_unset(data, unset)
         try:
-            return form.restored(self.entries[entry])
+            return form.restored(data)
         except SerializationError as error:
             self.end(SerializationError(str(error)))
 
@@ -410,6 +414,9 @@ class Memo:
         if entry not in self._state.names:
             # The job is dead, and this cleanup step exceeds `MAX_MEMO_NAMES`, so its value is not recorded.
             return restored
+        data, unset = split_unset(data)
+        if unset:  # write this first, so that no run finds the value without it
+            yield from self.write(_unset_entry(entry, data), unset)
         recorded = yield from self.write(entry, data)
         for transaction in self.open_transactions():
             transaction.listeners[self.id, entry] = partial(_warn_if_rolled_back, self.id, entry)
@@ -452,6 +459,14 @@ class Memo:
         elif not (is_outage(error) or isinstance(error, OverloadedError)):
             self.end(error)
         self._check_not_ended()
+
+
+def _unset_entry(entry: str, data: bytes) -> str:
+    """Return the name of the entry that lists the unset fields of a step's value (see `split_unset`).
+
+    The name depends on the value, because a run may die between the two writes, and the next may get another value.
+    """
+    return f"{memo.OWN_PREFIX}unset:{sha256(entry.encode() + data).hexdigest()[:32]}"
 
 
 def _own_bytes(entry: str, data: bytes) -> int:

@@ -26,7 +26,6 @@ from echomq.app.payload.adapted_types import uncarried_class
 from echomq.app.payload.arrays import names_array
 from echomq.app.payload.losses import LossWarnings
 from echomq.app.payload.memo_values import MemoValue, ValueWithUnset, unset_bytes
-from echomq.app.payload.model_input import encode_without_unset
 from echomq.app.payload.return_types import members_of
 from echomq.app.payload.signature import Parameter
 from echomq.protocol.verbs.memo import split_type, with_type
@@ -124,20 +123,27 @@ class StepValue(ValueWithUnset):
         member = self._members().get(name)
         if member is None and self._why_untyped is not None:
             raise SerializationError(f"{self._subject} does not fit the annotation, which no longer has {name[1:]}")
-        return _MemberValue(self._job, member or self._annotation, self._codecs, self._max_bytes, self._job_losses)
+        return ValueWithUnset(self._job, member or self._annotation, self._codecs, self._max_bytes, self._job_losses)
 
     def _form_of(self, name: str) -> MemoValue:
         return MemoValue(self._job, _TYPES.get(name, Any), self._codecs, self._max_bytes)
 
 
-class _MemberValue(MemoValue):
-    """The value of a step whose type is a union. It keeps its models' unset fields by omitting them from the JSON.
+def split_unset(data: bytes) -> tuple[bytes, bytes]:
+    """Split the value of a union's member into the value to record, and the prefix that lists its unset fields.
 
-    Release 0.5 accepts only the member's name before such a value, so the fields can't be listed there.
+    Release 0.5 accepts only the member's name before such a value, so the prefix needs a separate memo entry. Any other
+    value is returned whole, with an empty prefix.
     """
+    name, rest = split_type(data)
+    size = unset_bytes(rest)
+    return (with_type(name, rest[size:]), rest[:size]) if name and size else (data, b"")
 
-    _keeps_unset = True
-    _encode = staticmethod(encode_without_unset)
+
+def with_unset(data: bytes, prefix: bytes) -> bytes:
+    """The inverse of `split_unset`."""
+    name, rest = split_type(data)
+    return with_type(name, prefix + rest) if name else data
 
 
 def _short_name(annotation: Any) -> str:

@@ -8,7 +8,7 @@ For values of types that msgspec does not know, see `extra_types.py`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from enum import Enum
 from functools import partial
 from types import UnionType
@@ -57,7 +57,7 @@ class Adapted:
     def custom_classes(self) -> Iterator[Any]:
         """Yield the models, arrays and other types that need a hook, including those that a stand-in hides."""
         for annotation in (self.annotation, *(hint for fields in self._fields.values() for hint in fields.values())):
-            for kind in _custom_classes(msgspec.inspect.type_info(annotation), set(), optional=True):
+            for kind in _all_custom_classes(annotation):
                 yield kind.array if isinstance(kind, StandIn) else kind
 
     def _adapt(self, annotation: Any) -> Any:
@@ -146,8 +146,14 @@ def uncarried_class(annotation: Any) -> str | None:
 
 def may_hold_models(annotation: Any) -> bool:
     """Whether values of this annotation can have a pydantic model in them."""
-    classes = _custom_classes(msgspec.inspect.type_info(annotation), set(), optional=True)
-    return any(is_model(kind) or isinstance(kind, StandIn) for kind in classes)
+    return any(is_model(kind) or isinstance(kind, StandIn) for kind in _all_custom_classes(annotation))
+
+
+def _all_custom_classes(annotation: Any) -> Iterable[Any]:
+    try:
+        return _custom_classes(msgspec.inspect.type_info(annotation), set(), optional=True)
+    except TypeError:  # msgspec 0.19 can decode a `Literal` of both numbers and text, but can't inspect it
+        return [_stand_in_for(object)]
 
 
 def _custom_classes(info: Any, seen: set[int], *, optional: bool) -> Iterator[Any]:

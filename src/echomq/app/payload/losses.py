@@ -48,8 +48,9 @@ def may_lose(kind: Any) -> bool:
 
 def _schema_may_lose(schema: Any) -> bool:
     """Search a core schema, which includes all nested models, for one that can lose something."""
-    if not isinstance(schema, Mapping):
-        return isinstance(schema, list | tuple) and any(map(_schema_may_lose, schema))
+    container: Any = schema.__class__
+    if not issubclass(container, Mapping):
+        return issubclass(container, list | tuple) and any(map(_schema_may_lose, schema))
     kind: Any = schema.get("cls")
     if is_model(kind) and ("serialization" in schema or any(map(_field_may_lose, kind.model_fields.values()))):
         return True
@@ -69,21 +70,22 @@ def _losses(value: Any, arrived: Any, where: str, keeps_unset: bool) -> Iterator
             f"{where} holds an array of {value.dtype} that becomes {arrived.dtype}, so name the dtype, as in "
             f"NDArray[np.{value.dtype.type.__name__}], or set it in the model's validator"
         )
-    if isinstance(value, Set) and "pydantic" not in sys.modules:
+    kind: Any = value.__class__
+    if issubclass(kind, Set) and "pydantic" not in sys.modules:
         return  # only a model can lose something in a set, and `parts_of` needs pydantic to order the members
-    if is_model(type(value)) and is_model(type(arrived)):
+    if is_model(value.__class__) and is_model(arrived.__class__):
         yield from _lost_fields(value, arrived, keeps_unset)
-    is_record, arrived_parts = not isinstance(value, Mapping), dict(parts_of(arrived))
+    is_record, arrived_parts = not issubclass(kind, Mapping), dict(parts_of(arrived))
     for key, part in parts_of(value):
         if type(part) not in _LEAVES:
             # The keys of a mapping, and a model's extra fields, are the user's data, which a log must not show.
             is_field = is_record and isinstance(key, str) and key not in (getattr(value, "model_extra", None) or ())
-            inner = f"{type(value).__name__}.{key}" if is_field else where
+            inner = f"{kind.__name__}.{key}" if is_field else where
             yield from _losses(part, arrived_parts.get(key), inner, keeps_unset)
 
 
 def _lost_fields(model: Any, arrived: Any, keeps_unset: bool) -> Iterator[str]:
-    for name, field in getattr(type(model), "model_fields", {}).items():
+    for name, field in getattr(model.__class__, "model_fields", {}).items():
         where = f"{type(model).__name__}.{name}"
         if field.exclude:
             if not is_equal(model.__dict__.get(name), arrived.__dict__.get(name)):

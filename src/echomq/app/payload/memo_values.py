@@ -6,6 +6,7 @@ A value that cannot be stored raises an error, whereas a job's result that canno
 from __future__ import annotations
 
 import sys
+import zlib
 from base64 import b64decode, b64encode
 from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeVar
@@ -122,8 +123,9 @@ class ValueWithUnset(MemoValue):
     def _kept(self, value: object) -> bytes:
         data = super()._kept(value)
         if self._parameter.may_hold_models and (unset := find_unset([value], {})):
-            # The list passes through the codec, since a path can contain the keys of the user's dicts.
-            listed = self._unset_form().stored(unset)[0]
+            # The list passes through the codec, since a path can contain the keys of the user's dicts. It is
+            # compressed because release 0.5, and a signal's sender, count it towards the memo's size.
+            listed = zlib.compress(self._unset_form().stored(unset)[0])
             return b"%b%b %b" % (_UNSET_PREFIX, b64encode(listed), data)
         return data
 
@@ -131,7 +133,7 @@ class ValueWithUnset(MemoValue):
         if not (size := unset_bytes(data)):
             return super().restored(data)
         value = super().restored(data[size:])
-        listed = b64decode(data[len(_UNSET_PREFIX) : size - 1])
+        listed = zlib.decompress(b64decode(data[len(_UNSET_PREFIX) : size - 1]))
         restore_unset([(0, value)], self._unset_form().restored(listed))
         return value
 

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from echomq.app.payload.json_values import enc_hook, encode_value, has_nan, is_model, why_changed_by_json
+from echomq.app.payload.json_values import enc_hook, encode_value, has_nan, is_equal, is_model, why_changed_by_json
 from echomq.app.payload.unset_fields import Path, models_in, parts_of, without_root
 
 _EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple)
@@ -34,7 +34,7 @@ class _Form(msgspec.Struct, frozen=True):
     """One way to rewrite a model's JSON as input."""
 
     omit: _Omit
-    keeps_output_keys: bool = False
+    keeps_output_keys: bool
 
     def rewritten(self, value: Any, plain: Any) -> Any:
         """Return a copy of `plain`, the parsed JSON of `value`, with every model in this form.
@@ -42,19 +42,20 @@ class _Form(msgspec.Struct, frozen=True):
         A part is left as it is if a custom serializer has changed its shape.
         """
         value = without_root(value)
-        if isinstance(plain, list) and isinstance(value, list | tuple | deque | Set) and len(value) == len(plain):
+        kind: Any = value.__class__
+        if plain.__class__ is list and issubclass(kind, list | tuple | deque | Set) and len(value) == len(plain):
             return list(map(self.rewritten, value, plain))
-        if not isinstance(plain, dict):
+        if plain.__class__ is not dict:
             return plain
-        is_mapping = isinstance(value, Mapping) and len(value) == len(plain)
-        parts = dict(zip(plain, value.values(), strict=True) if is_mapping else parts_of(value))
+        is_mapping = issubclass(kind, Mapping) and len(value) == len(plain)
+        parts = dict[object, object](zip(plain, value.values(), strict=True) if is_mapping else parts_of(value))
         items = {key: self.rewritten(parts.get(key), item) for key, item in plain.items()}
-        return self._as_input(value, plain, items) if is_model(type(value)) else items
+        return self._as_input(value, plain, items) if is_model(value.__class__) else items
 
     def _as_input(self, model: Any, plain: dict[str, Any], items: dict[str, Any]) -> dict[str, Any]:
         """Move the model's rewritten fields, `items`, to the keys that its validators read."""
         moved: dict[str, Any] = {}
-        for name, field in type(model).model_fields.items():
+        for name, field in model.__class__.model_fields.items():
             if (key := field.serialization_alias or name) not in items:
                 continue
             item = items.pop(key)
@@ -100,30 +101,28 @@ def _first_readable(forms: tuple[_Form | None, ...], value: Any) -> object:
     The form is chosen for each outermost model, so an item has the same JSON in a stream as in the list of all items.
     """
     data = usual = enc_hook(value)
-    if not isinstance(usual, msgspec.Raw) or not is_model(type(value)):
+    if not isinstance(usual, msgspec.Raw) or not is_model(value.__class__):
         return usual
     for form in forms:
         with suppress(Exception):  # a model's own checks may raise anything
             data = usual if form is None else msgspec.Raw(encode_value(form.rewritten(value, _decode(usual))))
-            if why_changed_by_json(value, type(value).model_validate_json(bytes(data))) is None:
+            if why_changed_by_json(value, value.model_validate_json(bytes(data))) is None:
                 break
     return data
 
 
-def _encoder(*forms: _Form | None) -> Callable[[object], bytes]:
+def _encoder(*, keeps_output_keys: bool) -> Callable[[object], bytes]:
+    forms = (None, *(_Form(omit, keeps_output_keys) for omit in _Omit))
     return msgspec.json.Encoder(enc_hook=partial(_first_readable, forms)).encode
 
 
 _decode: Final = msgspec.json.Decoder().decode
 
-encode_as_input: Final = _encoder(None, *map(_Form, _Omit))
+encode_as_input: Final = _encoder(keeps_output_keys=False)
 """Like `encode_value`, but rewrites each model that can't read its usual JSON, omitting as little as possible."""
 
-encode_as_input_and_output: Final = _encoder(None, *(_Form(omit, keeps_output_keys=True) for omit in _Omit))
+encode_as_input_and_output: Final = _encoder(keeps_output_keys=True)
 """Like `encode_as_input`, but also keeps the usual keys if the model allows it, for code that reads the plain JSON."""
-
-encode_without_unset: Final = _encoder(_Form(_Omit.ALL_DEFAULTS), None, *map(_Form, _Omit))
-"""Like `encode_as_input`, but omits unset defaults wherever possible, so that they are read back as unset."""
 
 
 def with_cause(value: object, why: str) -> str:
@@ -133,7 +132,7 @@ def with_cause(value: object, why: str) -> str:
     """
     models = models_in([(0, value)]).values()
     for model in models:
-        for name, field in type(model).model_fields.items():
+        for name, field in model.__class__.model_fields.items():
             if _is_missing(field, model.__dict__.get(name)):
                 return f"{type(model).__name__}.{name} is excluded from the model's JSON, and no default can replace it"
     with suppress(Exception):  # a value's own hooks may raise anything
@@ -147,4 +146,6 @@ def _is_missing(field: Any, value: object) -> bool:
     if field.exclude:
         return bool(field.is_required())
     exclude_if = getattr(field, "exclude_if", None)  # from pydantic 2.12
-    return bool(exclude_if and exclude_if(value) and field.default_factory is None and value != field.default)
+    return bool(
+        exclude_if and exclude_if(value) and field.default_factory is None and not is_equal(value, field.default)
+    )

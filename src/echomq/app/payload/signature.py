@@ -97,7 +97,9 @@ class Parameter:
     @cached_property
     def may_lose(self) -> bool:
         """Whether a value can lose something without being refused. This is lazy, as a model may be completed later."""
-        return self.convert is not None and not self.exact and any(map(may_lose, self.adapted.custom_classes()))
+        if self.convert is None or self.exact or not sys.modules.keys() & {"pydantic", "numpy"}:
+            return False
+        return any(map(may_lose, self.adapted.custom_classes()))
 
     def decode(self, value: object) -> object:
         """Convert `value` to the annotated type. Errors from msgspec propagate."""

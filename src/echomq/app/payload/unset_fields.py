@@ -14,7 +14,7 @@ from enum import Enum
 from functools import lru_cache
 from importlib import import_module
 from types import UnionType
-from typing import Any, Final, NamedTuple, TypeAlias, Union, get_args, get_origin
+from typing import Any, Final, NamedTuple, TypeAlias, Union, cast, get_args, get_origin
 from uuid import UUID
 
 from echomq.app.payload.json_values import field_names, is_model
@@ -109,7 +109,7 @@ def _collect(value: Any, path: Path, found: dict[Path, Any]) -> None:
     kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
     parts: Iterable[tuple[int | str, Any]]
     if kind is list:
-        parts = enumerate(value)
+        parts = enumerate(cast("list[Any]", value))
     elif (layout := _layout(kind)) is None or not layout.keys:
         parts = parts_of(value)
     elif layout.is_root:

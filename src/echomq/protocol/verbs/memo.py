@@ -22,7 +22,7 @@ from echomq.protocol.verbs.flows import OnDeath
 FIELD_PREFIX: Final = "m:"
 """The prefix of a row's memo fields. The rest of the field name is the entry's name."""
 OWN_PREFIX: Final = "sent:"
-"""The prefix of a gather's internal entries. Users don't see them, and they don't count towards any limit."""
+"""The prefix of EchoMQ's internal entries. Users don't see them, and they don't count towards any limit."""
 
 _PAGE: Final = 250
 _PAGE_BYTES: Final = 256 * 1024
