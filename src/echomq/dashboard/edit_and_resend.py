@@ -116,7 +116,7 @@ def _still_unset(visit: Visit, call: Envelope, edited: _Edited) -> Unset:
 
 def _is_unchanged(key: str, old: dict[str, Any], new: dict[str, Any]) -> bool:
     """Whether an edit kept a field's value. A field that is omitted, or sent under another key, may have changed."""
-    return key in old and old[key] == new.get(key)
+    return key in old and key in new and old[key] == new[key]
 
 
 def _function(visit: Visit, call: Envelope) -> JobFunction[..., Any] | None:

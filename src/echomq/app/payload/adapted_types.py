@@ -8,7 +8,7 @@ For values of types that msgspec does not know, see `extra_types.py`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from enum import Enum
 from functools import partial
 from types import UnionType
@@ -54,11 +54,14 @@ class Adapted:
             return {self.with_names(key): self.with_names(item) for key, item in value.items()}
         return [self.with_names(item) for item in value] if issubclass(kind, list | tuple | set | frozenset) else value
 
-    def custom_classes(self) -> Iterator[Any]:
-        """Yield the models, arrays and other types that need a hook, including those that a stand-in hides."""
-        for annotation in (self.annotation, *(hint for fields in self._fields.values() for hint in fields.values())):
-            for kind in _all_custom_classes(annotation):
-                yield kind.array if isinstance(kind, StandIn) else kind
+    def custom_types(self) -> list[Any]:
+        """Return the models, arrays and other types that need a hook, including those that a stand-in hides."""
+        hints = (self.annotation, *(hint for fields in self._fields.values() for hint in fields.values()))
+        try:
+            found = list(_custom_classes(msgspec.inspect.type_info(cast("Any", tuple)[hints]), set(), optional=True))
+        except TypeError:  # msgspec 0.19 can decode a `Literal` of both numbers and text, but can't inspect it
+            return [_stand_in_for(object)]
+        return [kind.array or kind if isinstance(kind, StandIn) else kind for kind in found]
 
     def _adapt(self, annotation: Any) -> Any:
         if names_array(annotation):
@@ -144,16 +147,9 @@ def uncarried_class(annotation: Any) -> str | None:
     return None
 
 
-def may_hold_models(annotation: Any) -> bool:
-    """Whether values of this annotation can have a pydantic model in them."""
-    return any(is_model(kind) or isinstance(kind, StandIn) for kind in _all_custom_classes(annotation))
-
-
-def _all_custom_classes(annotation: Any) -> Iterable[Any]:
-    try:
-        return _custom_classes(msgspec.inspect.type_info(annotation), set(), optional=True)
-    except TypeError:  # msgspec 0.19 can decode a `Literal` of both numbers and text, but can't inspect it
-        return [_stand_in_for(object)]
+def may_be_model(kind: Any) -> bool:
+    """Whether one of `Adapted.custom_types` is a pydantic model, or may hide one."""
+    return is_model(kind) or isinstance(kind, StandIn)
 
 
 def _custom_classes(info: Any, seen: set[int], *, optional: bool) -> Iterator[Any]:

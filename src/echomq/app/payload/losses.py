@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import Hashable, Iterator, Mapping, Set
+from functools import lru_cache
 from typing import Any, Final
 
 from echomq.app.payload.arrays import has_inferred_dtype, is_numeric_array, leaves_dtype_open, mentions_array
@@ -38,8 +39,11 @@ class LossWarnings:
 
 def may_lose(kind: Any) -> bool:
     """Whether values of this model or array type need `LossWarnings.check`. Most models don't."""
-    if not is_model(kind):
-        return leaves_dtype_open(kind)
+    return _model_may_lose(kind) if is_model(kind) else leaves_dtype_open(kind)
+
+
+@lru_cache(maxsize=1_024)
+def _model_may_lose(kind: type) -> bool:
     try:
         return _schema_may_lose(getattr(kind, "__pydantic_core_schema__", None))
     except Exception:  # noqa: BLE001  (the model is not fully defined yet)

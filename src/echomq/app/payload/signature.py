@@ -10,13 +10,13 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Sized
-from functools import cached_property, lru_cache
+from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
 import msgspec
 
 from echomq.app.errors import EnvelopeError, JobDefinitionError, SerializationError
-from echomq.app.payload.adapted_types import Adapted, may_hold_models, uncarried_class
+from echomq.app.payload.adapted_types import Adapted, may_be_model, uncarried_class
 from echomq.app.payload.annotations import annotation_of, item_type
 from echomq.app.payload.depends import annotated_advice, injected, signature_of
 from echomq.app.payload.json_values import (
@@ -73,6 +73,8 @@ class UnresolvedError(JobDefinitionError):
 class Parameter:
     """Converts JSON values to one parameter's annotated type."""
 
+    __slots__ = ("adapted", "annotation", "convert", "custom_types", "exact", "loose", "may_hold_models", "parse")
+
     def __init__(self, annotation: Any) -> None:
         self.annotation = annotation
         self.exact: Any = next((kind for kind in _EXACT if kind is annotation), None)
@@ -86,20 +88,15 @@ class Parameter:
             # Building a decoder raises for a union whose members msgspec cannot tell apart.
             self.parse = msgspec.json.Decoder(annotation, dec_hook=dec_hook).decode
             self.convert = _converter(annotation)
-
-    @cached_property
-    def may_hold_models(self) -> bool:
+        may_be_custom = self.convert and not self.exact and sys.modules.keys() & {"pydantic", "numpy"}
+        self.custom_types = self.adapted.custom_types() if may_be_custom else []
+        """The models, arrays and other types in the annotation that need a hook, if pydantic or numpy is in use."""
+        self.may_hold_models = "pydantic" in sys.modules and any(map(may_be_model, self.custom_types))
         """Whether the parameter's values can contain pydantic models."""
-        if self.convert is None or self.exact or "pydantic" not in sys.modules:
-            return False
-        return may_hold_models(self.adapted.annotation)
 
-    @cached_property
     def may_lose(self) -> bool:
-        """Whether a value can lose something without being refused. This is lazy, as a model may be completed later."""
-        if self.convert is None or self.exact or not sys.modules.keys() & {"pydantic", "numpy"}:
-            return False
-        return any(map(may_lose, self.adapted.custom_classes()))
+        """Whether a value can lose something without being refused, and so needs `LossWarnings.check`."""
+        return any(map(may_lose, self.custom_types))
 
     def decode(self, value: object) -> object:
         """Convert `value` to the annotated type. Errors from msgspec propagate."""
@@ -355,7 +352,7 @@ class Arguments:
             verdict, why, cause = refusal
             why = with_cause(value, why) if parameter.may_hold_models else why
             raise SerializationError(f"argument {name!r} of job {self.job!r} {verdict}: {why}") from cause
-        if parameter.may_lose:
+        if parameter.custom_types and parameter.may_lose():
             self._losses.check(parameter, f"argument {name!r}", value, arrived, keeps_unset=True)
 
     def _unserialisable(self, name: str, why: str) -> SerializationError:
