@@ -54,9 +54,10 @@ SECRET = "hunter2"
 
 
 class Refused(NamedTuple):
-    """The value is refused, with a reason that matches this pattern."""
+    """The value is refused, with a reason that matches this pattern. `ways` limits that to some ways to send."""
 
     reason: str
+    ways: tuple[str, ...] | None = None
 
 
 class Warned(NamedTuple):
@@ -337,8 +338,16 @@ row("AliasGenerator for output", model(Outgoing, alias_generator=output_camel)(m
 row("AliasGenerator for input", model(int, alias_generator=AliasGenerator(validation_alias=to_camel))(myValue=1))
 row("alias_priority", model(int, Field(alias="v", alias_priority=1), alias_generator=to_camel)(myValue=1))
 row("populate_by_name", model(int, Field(validation_alias="v"), populate_by_name=True)(my_value=1))
-row("one-way alias, extra=forbid", model(int, alias_generator=output_camel, extra="forbid")(my_value=1))
-row("one-way alias, extra=allow", model(int, alias_generator=output_camel, extra="allow")(my_value=1, more=2))
+row(
+    "one-way alias, extra=forbid",
+    model(int, alias_generator=output_camel, extra="forbid")(my_value=1),
+    Refused(NOT_READ_BACK.reason, ways=("result", "item")),
+)
+row(
+    "one-way alias, extra=allow",
+    model(int, alias_generator=output_camel, extra="allow")(my_value=1, more=2),
+    Warned("Model gains extra fields", ways=("result", "item")),
+)
 row(
     "one-way alias, extra=allow, unset",
     model(int, 0, alias_generator=output_camel, extra="allow")(),

@@ -60,6 +60,15 @@ def test_rewritten_result_keeps_its_output_keys_for_readers_of_plain_json(mq):
     assert flow.get(0) == [1, 1]
 
 
+def test_result_keeps_its_usual_json_if_its_model_forbids_the_output_key(caplog):
+    class Strict(Required, extra="forbid"): ...
+
+    def fetch() -> Strict: ...
+
+    assert ReturnValue("fetch", fetch, Codecs(None), 100).encoded(Strict(user_id=1)) == b'{"userId":1}'
+    assert "is kept only as plain JSON" in caplog.text
+
+
 def test_result_that_is_too_large_when_rewritten_is_stored_as_its_usual_json(caplog):
     def fetch() -> Required: ...
 

@@ -14,6 +14,7 @@ from weakref import WeakValueDictionary
 
 from echomq.app.errors import ResultError, SerializationError
 from echomq.app.payload.losses import LossWarnings
+from echomq.app.payload.model_input import encode_as_input
 from echomq.app.payload.return_types import converter_for
 from echomq.app.payload.return_values import NOT_KEPT, ReturnValue
 from echomq.app.payload.unset_fields import Unset, find_unset, restore_unset
@@ -119,6 +120,7 @@ class ValueWithUnset(MemoValue):
     """A `MemoValue` that also stores which fields of its pydantic models are unset, in a prefix before the JSON."""
 
     _keeps_unset = True
+    _encode_as_input = staticmethod(encode_as_input)
 
     def _kept(self, value: object) -> bytes:
         data = super()._kept(value)

@@ -61,7 +61,7 @@ class _Form(msgspec.Struct, frozen=True):
             item = items.pop(key)
             if name in model.model_fields_set or not self._omits(field, model.__dict__[name]):
                 moved = _with_item(moved, _input_path(model, name, field, key), item)
-                if self.keeps_output_keys and model.model_config.get("extra") not in ("allow", "forbid"):
+                if self.keeps_output_keys:
                     items[key] = plain[key]
         return items | moved
 
@@ -122,7 +122,7 @@ encode_as_input: Final = _encoder(keeps_output_keys=False)
 """Like `encode_value`, but rewrites each model that can't read its usual JSON, omitting as little as possible."""
 
 encode_as_input_and_output: Final = _encoder(keeps_output_keys=True)
-"""Like `encode_as_input`, but also keeps the usual keys if the model allows it, for code that reads the plain JSON."""
+"""Like `encode_as_input`, but also keeps the usual keys, on which code that reads a result's plain JSON may rely."""
 
 
 def with_cause(value: object, why: str) -> str:
