@@ -31,6 +31,8 @@ LINGER_FORMAT: Final[str] = "ii"
 """The `struct` format of the socket option `SO_LINGER`."""
 CAN_EXEC: Final[bool] = True
 """Whether a process can replace itself with another program (`exec`) and keep its pid."""
+CAN_PRELOAD: Final[bool] = sys.platform == "linux"
+"""Whether children can be forks of a process that has imported the app. On macOS, system libraries crash in forks."""
 
 _PR_SET_PDEATHSIG: Final = 1
 

@@ -32,6 +32,7 @@ REUSES_ADDRESS: Final[bool] = False
 """On Windows, `SO_REUSEADDR` would let a second server bind a port that is in use."""
 LINGER_FORMAT: Final[str] = "HH"
 CAN_EXEC: Final[bool] = False
+CAN_PRELOAD: Final[bool] = False
 
 _kernel: Final = ctypes.WinDLL("kernel32", use_last_error=True)
 _kernel.CreateJobObjectW.restype = ctypes.c_void_p

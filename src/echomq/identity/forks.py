@@ -25,6 +25,7 @@ Each process needs a new lock, because an inherited one may be held by a thread 
 _notifying_pid = 0
 """The pid of the process that is currently calling the `on_fork` listeners, or 0. This prevents reentry."""
 _listeners: Final[WeakKeyDictionary[object, Callable[..., None]]] = WeakKeyDictionary()
+_closers: Final[WeakKeyDictionary[object, Callable[..., None]]] = WeakKeyDictionary()
 
 
 def on_fork(owner: T, leave_to_parent: Callable[[T], None]) -> None:
@@ -34,6 +35,20 @@ def on_fork(owner: T, leave_to_parent: Callable[[T], None]) -> None:
     """
     notice_fork()
     _listeners[owner] = leave_to_parent
+
+
+def on_preload(owner: T, close: Callable[[T], None]) -> None:
+    """Register `close(owner)` to be called before `--preload` forks, to finish work that forks must not inherit.
+
+    The registration lasts until `owner` is garbage collected.
+    """
+    _closers[owner] = close
+
+
+def close_before_preload() -> None:
+    """Call the functions that were registered with `on_preload`."""
+    for owner, close in tuple(_closers.items()):
+        close(owner)
 
 
 def notice_fork() -> None:

@@ -7,12 +7,14 @@ stall, is known only to the worker, and is reported from the worker's log record
 from __future__ import annotations
 
 import logging
+import threading
 from contextlib import AbstractContextManager, ExitStack
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.retry_snooze_discard import Discard
+from echomq.identity.forks import on_preload
 from echomq.integrations.extras import needs
 from echomq.integrations.run_facts import failure_of, in_span_of, waited_s
 
@@ -32,6 +34,7 @@ class Sentry:
 
     def __init__(self) -> None:
         _install_log_hooks()
+        on_preload(self, _stop_sending_thread)
 
     def around(self, job: JobContext) -> AbstractContextManager[object]:
         """Open the run's Sentry scope, which lasts until the returned context manager exits."""
@@ -42,6 +45,19 @@ class Sentry:
             scope, job.name, job.id, job.queue, job.attempt, None if wait_s is None else round(wait_s * 1_000)
         )
         return block
+
+
+def _stop_sending_thread(_: Sentry) -> None:
+    """Before `--preload` forks, send the import's events and end the SDK's thread, which restarts with the next event.
+
+    Otherwise every fork would inherit the unsent events, and its first own event would wake the thread that it lacks.
+    """
+    client = sentry_sdk.get_client()
+    for thread in threading.enumerate():
+        if thread.name == "sentry-sdk.BackgroundWorker" and client.transport is not None:
+            client.flush()
+            client.transport.kill()
+            thread.join(client.options["shutdown_timeout"])
 
 
 def own_scope() -> tuple[ExitStack, sentry_sdk.Scope]:

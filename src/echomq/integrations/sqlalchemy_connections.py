@@ -54,6 +54,14 @@ def nearest(binds: list[Bind], url: sa.URL) -> list[Bind]:
     return [bind for bind in dict.fromkeys(binds) if similarity(bind) == best]
 
 
+def empty_pool(engine: sa.Engine) -> None:
+    """Make the engine open new connections from now on, unless its database is in memory and would be lost."""
+    is_in_memory = engine.url.database in (None, "", ":memory:") or engine.url.query.get("mode") == "memory"
+    if not (engine.dialect.name == "sqlite" and is_in_memory):
+        # An async connection can only be closed on its own event loop, so it is dropped instead.
+        engine.dispose(close=not engine.dialect.is_async)
+
+
 def autocommits(db: sa.Connection) -> bool:
     """Return whether the driver commits writes automatically. For SQLite, call this after a write."""
     if db.dialect.name == "sqlite":

@@ -25,6 +25,7 @@ from echomq.app.jobs.flow_tree import CallOrFlow
 from echomq.app.jobs.session_writes import await_in_greenlet
 from echomq.app.times import Seconds
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.forks import on_preload
 from echomq.integrations.outbox_relay import (
     BYTE_ORDER,
     SCHEMA_OF_TABLE,
@@ -38,6 +39,7 @@ from echomq.integrations.sqlalchemy_connections import (
     Bind,
     autocommits,
     binds_for,
+    empty_pool,
     nearest,
     reading_committed,
     shares_open_transaction,
@@ -104,6 +106,7 @@ class Outbox:
         check_database(engine.dialect.name)
         self._mq = mq
         self._engine = engine.sync_engine if isinstance(engine, AsyncEngine) else engine
+        on_preload(self._engine, empty_pool)
         self._relay = Relay(mq)
         schemas: dict[str | None, str | None] = engine.get_execution_options().get("schema_translate_map") or {}
         self._schema = schemas.get(None)

@@ -123,6 +123,18 @@ def close_all() -> None:
             _close(for_good=True)
 
 
+def close_before_fork() -> None:
+    """Close this thread's database and cache connections and all connection pools, so that forks don't share them."""
+    if not is_set_up():
+        return
+    connections = _connections()
+    connections.close_all()
+    for alias, database in connections.settings.items():
+        if database["OPTIONS"].get("pool") and hasattr(connections[alias], "close_pool"):
+            connections[alias].close_pool()
+    import_module("django.core.cache").caches.close_all()
+
+
 def callers_connections() -> Sequence[Any]:
     """Return this thread's connections, open or not. The result is empty if Django is not set up."""
     return _connections().all() if is_set_up() else ()

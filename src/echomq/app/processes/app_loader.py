@@ -1,7 +1,7 @@
 """Imports an app from `MODULE:OBJECT`, and works out that address for a running app.
 
 A child process is a fresh interpreter that imports the app instead of inheriting it, so it cannot share a lock,
-connection or thread with its parent by accident.
+connection or thread with its parent by accident. The exception is `--preload`: see `worker/preload.py`.
 """
 
 from __future__ import annotations

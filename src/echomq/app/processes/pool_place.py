@@ -24,7 +24,8 @@ PROCESS_VARIABLE: Final = "ECHOMQ_PROCESS"
 """EchoMQ sets this variable before it imports your app, so that each process can choose a GPU.
 
 In a job process it is the number of the process's position in the pool, from 0, and unique across `--processes`. In a
-worker of `echomq worker` or a `Supervisor`, it is the number of that worker, from 0.
+worker of `echomq worker` or a `Supervisor`, it is the number of that worker, from 0. With `--preload`, it is set after
+the import and before the startup hooks.
 """
 
 _BACKOFF: Final = Exponential(base=500, cap=30_000)

@@ -113,7 +113,7 @@ class JobProcess:
                 on_error.enter_context(ours)
                 with theirs:
                     fd, label = theirs.fileno(), f"echomq job {address.target}"
-                    process, self._socket = start(partial(main, address, fd), label, system.KILL, folder, (fd,))
+                    process, self._socket = start(partial(main, address), label, system.KILL, folder, (fd,))
                 on_error.enter_context(self._socket)
                 self._tree = tree_of(process)
                 on_error.pop_all()

@@ -1,8 +1,9 @@
 """Starts the child processes of a worker or supervisor, and links each to its parent by a socket.
 
-A child is a fresh interpreter in its own process group, so terminal signals reach it only through its parent. It exits
-whenever its parent does: it sees the link close, and on Linux the kernel signals it too. Messages are msgpack frames.
-Only the child's main function, which comes from its own parent, is pickled.
+A child is a fresh interpreter or, with `--preload`, a fork of the template (`template.py`). It has its own process
+group, so terminal signals reach it only through its parent. It exits whenever its parent does: it sees the link close,
+and on Linux it gets a signal too. Messages are msgpack frames. Only the child's main function, which comes from its own
+parent, is pickled.
 
 Keep the imports light: a child must be tied to its parent before it does anything else.
 """
@@ -18,14 +19,17 @@ import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from echomq._startup import pause_collector, resume_collector
 from echomq._system import system
+
+if TYPE_CHECKING:
+    from echomq.app.processes.template import ForkedProcess, Template
 
 _CRASH_STATUS: Final = 0xC0000000
 """Exit codes from here up are how Windows reports a crash."""
@@ -43,10 +47,13 @@ A fork would inherit the error pipe of `Popen`, which waits until every copy of 
 """
 system.at_fork(before=_starting.acquire, after_in_parent=_starting.release, after_in_child=_starting.release)
 
-ChildMain = Callable[["ProcessLink"], int]
-"""A child's main function, which takes the link and returns the exit code.
+_template: Template | None = None
 
-It must be a module-level function, or a `partial` of one.
+ChildProcess: TypeAlias = "subprocess.Popen[bytes] | ForkedProcess"
+ChildMain = Callable[..., int]
+"""A child's main function, which takes the child's copies of any passed descriptors, and then the link.
+
+It returns the exit code. It must be a module-level function, or a `partial` of one.
 """
 
 
@@ -122,25 +129,42 @@ def _msgpack() -> ModuleType:
     return msgspec.msgpack
 
 
+def use_template(template: Template) -> None:
+    """Make `start` fork its children from `template`, for as long as that lives."""
+    global _template
+    _template = template
+
+
+def end_template() -> None:
+    """End the template and its children, if this process has started one."""
+    if _template is not None:
+        _template.close()
+
+
 def start(
     child_main: ChildMain,
     label: str,
     death_signal: signal.Signals,
     folder: Path | None = None,
     pass_fds: tuple[int, ...] = (),
-) -> tuple[subprocess.Popen[bytes], socket.socket]:
+) -> tuple[ChildProcess, socket.socket]:
     """Start a child that runs `child_main`. Return the process and the parent's end of the link.
 
-    `label` appears in the process list. On Linux, the child gets `death_signal` when the calling thread or its process
-    ends. It starts in `folder`, if that still exists, and inherits `pass_fds`. Raises `OSError` if no process can be
-    started.
+    `label` appears in the process list, unless the child is a fork. On Linux, the child gets `death_signal` when this
+    process ends, and a fresh interpreter also when the calling thread ends. It starts in `folder`, if that still
+    exists, and inherits the environment and `pass_fds`. Raises `OSError` if no process can be started.
     """
     ours, theirs = system.socket_pair()
     try:
         arguments = ["-c", _BOOTSTRAP, _ROOT, str(theirs.fileno()), str(os.getpid()), str(int(death_signal)), label]
         cwd = folder if folder is not None and folder.is_dir() else None
+        fds = (theirs.fileno(), *pass_fds)
+        process: ChildProcess
         with _starting:
-            process = system.start_python(arguments, cwd, (theirs.fileno(), *pass_fds))
+            if _template is not None and (forked := _template.fork(death_signal, fds)) is not None:
+                process, child_main = forked, partial(_run_in, cwd, dict(os.environ), child_main)
+            else:
+                process, child_main = system.start_python(arguments, cwd, fds), partial(child_main, *pass_fds)
     except BaseException:
         ours.close()
         raise
@@ -158,8 +182,10 @@ def start(
     return process, ours
 
 
-def tree_of(process: subprocess.Popen[bytes]) -> system.ProcessTree:
+def tree_of(process: ChildProcess) -> system.ProcessTree | ForkedProcess:
     """Return a handle on a child and its descendants. On `OSError`, kill the child and re-raise."""
+    if not isinstance(process, subprocess.Popen):
+        return process
     try:
         with _starting:
             return system.ProcessTree(process)
@@ -188,21 +214,45 @@ def exit_text(code: int) -> str:
 
 
 def main() -> None:
-    """The child's entry point. See `start` for its arguments."""
+    """The entry point of a fresh interpreter. See `start` for its arguments."""
     _, _, number, parent, death_signal, _ = sys.argv
     system.signal_at_parents_end(int(death_signal))
     if os.getppid() != int(parent):
         sys.exit(1)  # the parent has already died
     system.use_utf8()
     link = ProcessLink.inherited(int(number))
+    pickled = _receive_main(link)
+    pause_collector()
+    # Import with the garbage collector paused. The pause must end before unpickling, which may import user code.
+    import_module("echomq.app.execution.dispatcher")
+    resume_collector()
+    child_main: ChildMain = pickle.loads(pickled)  # noqa: S301  (from the process that has started this one)
+    sys.exit(child_main(link))
+
+
+def run_forked(template: Template, fds: list[int]) -> int:
+    """The entry point of a fork of the template (a `ForkedMain`)."""
+    use_template(template)
+    link = ProcessLink.inherited(fds[0])
+    child_main: ChildMain = pickle.loads(_receive_main(link))  # noqa: S301  (from the process that has asked for this one)
+    return child_main(*fds[1:], link)
+
+
+def _receive_main(link: ProcessLink) -> bytes:
+    """Adopt the parent's `sys.path`, and return the pickled main function."""
     try:
         sys.path[:], pickled = link.receive()
     except LinkClosedError:
         sys.exit(1)
     sys.argv[1:] = []
-    pause_collector()
-    # Preload with the garbage collector paused. The pause must end before unpickling, which may import user code.
-    import_module("echomq.app.execution.dispatcher")
-    resume_collector()
-    child_main: ChildMain = pickle.loads(pickled)  # noqa: S301  (from the process that has started this one)
-    sys.exit(child_main(link))
+    return bytes(pickled)
+
+
+def _run_in(folder: Path | None, environment: dict[str, str], child_main: ChildMain, *arguments: object) -> int:
+    """Run `child_main` in a fork, with the folder and environment that a fresh interpreter would have inherited."""
+    for name in os.environ.keys() - environment.keys():
+        del os.environ[name]
+    os.environ.update(environment.items() - os.environ.items())
+    if folder is not None:
+        os.chdir(folder)
+    return child_main(*arguments)

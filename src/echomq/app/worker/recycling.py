@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Final, NoReturn
 
 from echomq._system import system
-from echomq.app.processes.process_link import current_folder
+from echomq.app.processes.process_link import current_folder, end_template
 from echomq.app.worker.own_process import end_process, flush_output, log
 from echomq.identity.errors import InvalidInputError
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
@@ -79,6 +79,7 @@ class Restart:
         # An alarm that a job set would survive `exec`, but its handler would not.
         signal.setitimer(signal.ITIMER_REAL, 0)
         flush_output()
+        end_template()  # the new program could not reap the template, and may need a port or lock that it holds
         # Block stop signals until the new program can handle them by exiting with code 0.
         signal.pthread_sigmask(signal.SIG_BLOCK, system.STOP_SIGNALS)
         try:

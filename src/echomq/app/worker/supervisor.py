@@ -10,7 +10,6 @@ from __future__ import annotations
 import logging
 import os
 import signal
-import subprocess
 import threading
 import time
 from collections import deque
@@ -26,7 +25,7 @@ from echomq.app.app import App
 from echomq.app.did_you_mean import check_keywords
 from echomq.app.processes.app_loader import Address, address_of
 from echomq.app.processes.pool_place import PROCESS_VARIABLE
-from echomq.app.processes.process_link import LinkClosedError, ProcessLink, exit_text, start
+from echomq.app.processes.process_link import ChildProcess, LinkClosedError, ProcessLink, exit_text, start
 from echomq.app.times import Seconds, nonnegative_ms
 from echomq.app.worker.concurrency_option import CONCURRENCY, slot_range
 from echomq.app.worker.cpus import usable_cpus
@@ -374,7 +373,7 @@ class Supervisor:
 
 
 class _Child:
-    def __init__(self, process: subprocess.Popen[bytes], link: ProcessLink) -> None:
+    def __init__(self, process: ChildProcess, link: ProcessLink) -> None:
         self.process = process
         self.link = link
         self.began = time.monotonic()

@@ -4,6 +4,7 @@
 
 import logging
 import os
+from contextlib import nullcontext
 from datetime import timedelta
 from functools import partial
 from typing import Annotated, Any, Final
@@ -84,6 +85,13 @@ def worker(
         bool,
         typer.Option("--warm", help="Claim nothing until every process of the --pool has built its dependencies."),
     ] = False,
+    preload: Annotated[
+        bool,
+        typer.Option(
+            "--preload",
+            help="Import the app once, and fork all processes from it, so that they share memory. Linux only.",
+        ),
+    ] = False,
     burst: Annotated[
         bool, typer.Option("--burst", help="Exit when no job is ready, without waiting for scheduled jobs.")
     ] = False,
@@ -155,6 +163,7 @@ def worker(
       echomq worker tasks:mq --concurrency auto:50
       echomq worker tasks:mq --queue urgent --queue other --strict
       echomq worker tasks:mq --processes 4 --max-rss 512M
+      echomq worker tasks:mq --pool 8 --preload
       echomq worker tasks:mq --reload
       echomq worker tasks:mq --burst --url valkey://localhost:6379/0
     """
@@ -162,6 +171,7 @@ def worker(
     from echomq.app.processes.app_loader import Address
     from echomq.app.processes.pool_place import PROCESS_VARIABLE
     from echomq.app.worker.own_process import leave_pid_1
+    from echomq.app.worker.preload import preloaded
     from echomq.app.worker.recycling import Restart
     from echomq.app.worker.worker import Worker, WorkerOptionsDict, run_standalone
     from echomq.cli.log_format import configure
@@ -196,17 +206,23 @@ def worker(
         )
         if burst and reload:
             raise InvalidInputError("--burst ends when nothing is left and --reload never ends: leave one of them out")
+        if preload and reload:
+            raise InvalidInputError(
+                "--preload imports the app once and --reload at every change: leave one of them out"
+            )
         # A stuck worker restarts itself with `exec`. On a platform without `exec`, run even a single worker under a
         # supervisor, which can replace it.
         if processes > 1 or reload or max_jobs is not None or max_rss is not None or not system.CAN_EXEC:
             from echomq.app.worker.supervisor import Supervisor
 
-            configure(log_level, log_format)
-            Supervisor(address, processes=processes, reload=reload, **options).run()
+            with preloaded(address) if preload else nullcontext():
+                configure(log_level, log_format)
+                Supervisor(address, processes=processes, reload=reload, **options).run()
         else:
-            os.environ[PROCESS_VARIABLE] = "0"
             restart = Restart()
-            run_standalone(Worker(address.load(), address=address, **options), restart)
+            with preloaded(address) if preload else nullcontext() as mq:
+                os.environ[PROCESS_VARIABLE] = "0"
+                run_standalone(Worker(address.load() if mq is None else mq, address=address, **options), restart)
     except EchoMQError as error:
         if log_format is not Format.JSON:
             raise
