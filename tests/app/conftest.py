@@ -13,7 +13,9 @@ import pytest
 
 from echomq import EchoMQ, Worker, jobs, metrics
 from echomq.runtime.consumer.deadlines import Deadlines
+from support.requirements import require_linux
 from support.servers import Server
+from support.subprocesses import PRELOAD
 
 Working = Callable[..., AbstractAsyncContextManager[Worker]]
 
@@ -39,6 +41,14 @@ def working(mq: EchoMQ) -> Working:
             await serving
 
     return work
+
+
+@pytest.fixture(params=["imported", pytest.param("preloaded", marks=pytest.mark.slow)])
+def with_and_without_preload(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Repeats a test with `--preload` on the workers that it starts: for tests in which forking matters."""
+    if request.param == "preloaded":
+        require_linux("--preload")
+        monkeypatch.setenv(PRELOAD, "1")
 
 
 @pytest.fixture

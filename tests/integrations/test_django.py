@@ -11,12 +11,14 @@ import re
 import signal
 import subprocess
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from echomq import EchoMQ
 from support.postgres import Database
+from support.requirements import require_linux
 from support.servers import Server, wait_until
 from support.subprocesses import SOURCE, Process, python
 
@@ -100,6 +102,49 @@ def test_jobs_work_again_after_a_restart_of_the_database(
     finally:
         worker.close()
         print(worker.log)
+
+
+@pytest.mark.parametrize("keeping", [{"CONN_MAX_AGE": None}, {"OPTIONS": {"pool": True}}], ids=["kept", "pooled"])
+def test_preloaded_processes_share_no_database_connection_after_a_query_at_import(
+    keeping: dict[str, object],
+    postgres: Database,
+    mq: EchoMQ,
+    server: Server,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    require_linux("--preload")
+    monkeypatch.setenv("DATABASE", json.dumps(postgres.django | keeping))
+    tasks = """
+import os, time
+from shop.framework import task
+from shop.tasks import _database_process
+
+print(_database_process(), flush=True)
+
+def meet(kind):
+    open(f"{kind} {os.getpid()}", "w").close()
+    while sum(name.startswith(kind) for name in os.listdir()) < 4:
+        time.sleep(0.01)
+    return os.getpid(), _database_process()
+
+@task
+def in_thread(): return meet("thread")
+
+@task(process=True)
+def in_process(): return meet("process")
+"""
+    flags = ("--processes=4", "--preload", "--concurrency=1", "--import=tasks")
+    with closing(Process(tmp_path, tasks, server, "", *flags, command=(MANAGE, "echomq_worker"))) as worker:
+        at_import, backends = int(worker.line()), {}
+        for name in ("tasks.in_thread", "tasks.in_process"):
+            backends |= dict(job.get(40) for job in [mq.remote(name).enqueue() for _ in range(4)])
+        assert len({at_import, *backends.values()}) == 9
+        wait_until(lambda: not postgres.sql("select 1 from pg_stat_activity where pid = %s", at_import))
+        worker.signal(signal.SIGTERM)
+        assert worker.wait() == 0
+        assert worker.lines.empty(), "the project was imported again"
+        assert "lack the threads" not in worker.log
 
 
 def test_with_auto_concurrency_idle_threads_close_their_database_connections(

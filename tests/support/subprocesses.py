@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import faulthandler
 import os
 import queue as queues
 import re
@@ -11,10 +12,12 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from pathlib import Path
 
 import echomq
+from echomq.app.processes.app_loader import Address
+from echomq.app.worker.preload import preloaded
 from support.embedded import alive
 from support.machine_load import stretched
 from support.servers import Server, wait_until
@@ -23,6 +26,9 @@ SOURCE = str(Path(echomq.__file__).parents[1])
 
 PATIENT_SOURCE = os.pathsep.join([SOURCE, str(Path(__file__).parent / "programs" / "patient")])
 """A `PYTHONPATH` with which a process and its children have longer limits for connecting and stopping."""
+
+PRELOAD = "ECHOMQ_TEST_PRELOAD"
+"""While this variable is set, every `echomq worker` that a `Process` starts has `--preload`, unless it reloads."""
 
 NOTING = """
 import asyncio, os, sys, time
@@ -44,6 +50,14 @@ def noted(path: Path) -> list[tuple[int, int]]:
     """Return the job numbers and pids that `note` wrote to a file."""
     lines = path.read_text().splitlines() if path.exists() else []
     return [(int(number), int(pid)) for number, pid in map(str.split, lines)]
+
+
+def preloaded_if_asked(target: str) -> AbstractContextManager[object]:
+    """If `PRELOAD` is set, make the workers in pytest's own process fork their job processes from a template."""
+    if not os.environ.get(PRELOAD):
+        return nullcontext()
+    faulthandler.cancel_dump_traceback_later()  # at its exit, a fork would wait for the watchdog's thread forever
+    return preloaded(Address(target))
 
 
 def python(*args: str, folder: Path | None = None, **environment: str) -> subprocess.CompletedProcess[str]:
@@ -79,6 +93,8 @@ class Process:
         command: tuple[str, ...] = ("-m", "echomq.cli", "worker", "tasks:mq"),
     ) -> None:
         (folder / "tasks.py").write_text(tasks)
+        if os.environ.get(PRELOAD) and {"worker", "echomq_worker"} & {*command} and "--reload" not in options:
+            options = (*options, "--preload")
         self.process = subprocess.Popen(
             [sys.executable, *command, *options],
             cwd=folder,
@@ -131,6 +147,10 @@ class Process:
         """Return the worker pids from the supervisor's log."""
         return [int(pid) for pid in re.findall(r"worker \d+ is process (\d+)", self.log)]
 
+    def templates(self) -> list[int]:
+        """Return the pids of the templates of `--preload` from the log."""
+        return [int(pid) for pid in re.findall(r"the template is process (\d+)", self.log)]
+
     def wait(self, seconds: float = 30) -> int:
         code = self.process.wait(stretched(seconds))
         for reader in self._readers:
@@ -166,6 +186,7 @@ def starting(folder: Path, tasks: str, server: Server, queue: str, second: signa
             process.close()
             print(process.log)  # shown when the test has failed
         assert not any(map(alive, process.workers()))
+        wait_until(lambda: not any(map(alive, process.templates())), what="the end of the template")
 
     with ExitStack() as stack:
         yield start

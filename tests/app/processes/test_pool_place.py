@@ -16,7 +16,7 @@ from support.apps import state_is
 from support.consumer_scene import until
 from support.embedded import alive
 from support.servers import wait_until
-from support.subprocesses import Process, cli
+from support.subprocesses import Process, cli, preloaded_if_asked
 
 pytestmark = pytest.mark.slow
 
@@ -29,6 +29,12 @@ from echomq import Depends, EchoMQ, current_job, current_jobs
 mq = EchoMQ(os.environ["ECHOMQ_URL"], default_queue=os.environ["QUEUE"])
 here = Path(__file__).parent
 number = os.environ.get("ECHOMQ_PROCESS")
+
+if os.environ.get("ECHOMQ_TEST_PRELOAD"):
+    @mq.on_startup
+    def read_number():
+        global number
+        number = os.environ.get("ECHOMQ_PROCESS")
 
 def note(event):
     with (here / "events").open("a") as file:
@@ -88,7 +94,8 @@ def tasks(tmp_path, server, queue, monkeypatch):
     monkeypatch.setenv("ECHOMQ_URL", server.url)
     monkeypatch.setenv("QUEUE", queue)
     monkeypatch.syspath_prepend(tmp_path)
-    yield import_module(name)
+    with preloaded_if_asked(f"{name}:mq"):
+        yield import_module(name)
     sys.modules.pop(name).mq.close()
 
 

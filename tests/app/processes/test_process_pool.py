@@ -10,10 +10,12 @@ from datetime import timedelta
 from pathlib import Path
 from types import ModuleType
 
+import psutil
 import pytest
 
 from echomq import EchoMQ, Fixed, InvalidInputError, Worker, admin, errors, jobs, metrics, mint
 from echomq.app.processes.app_loader import Address
+from echomq.app.processes.process_link import end_template
 from echomq.app.processes.process_pool import ProcessPool
 from echomq.app.worker.job_process import run_job_process
 from echomq.protocol.replies import Claimed, Counts, State
@@ -22,7 +24,7 @@ from support.apps import Rows, burst
 from support.consumer_scene import until
 from support.embedded import alive
 from support.servers import Server, wait_until
-from support.subprocesses import Process
+from support.subprocesses import PRELOAD, Process, preloaded_if_asked
 
 TASKS = """
 import asyncio, os, signal, sys, time
@@ -119,7 +121,8 @@ def tasks(tmp_path: Path, server: Server, queue: str, monkeypatch: pytest.Monkey
     monkeypatch.setenv("QUEUE", queue)
     monkeypatch.syspath_prepend(tmp_path)
     module = __import__(name)
-    yield module
+    with preloaded_if_asked(f"{name}:mq"):
+        yield module
     module.mq.close()
     del sys.modules[name]
 
@@ -142,7 +145,8 @@ def test_job_processes_are_reused_up_to_the_pool_size(tasks: ModuleType, tmp_pat
         tasks.who.enqueue("a")
     burst(tasks.mq, pool=2)
     seen = pids(tmp_path)
-    assert {parent for _, parent in seen} == {os.getpid()}
+    (parent,) = {parent for _, parent in seen}
+    assert (psutil.Process(parent).ppid() if os.environ.get(PRELOAD) else parent) == os.getpid()
     assert 1 <= len({own for own, _ in seen}) <= 2
     assert tasks.mq.run(metrics.counts(queue)) == Counts(0, 0, 0, 0, completed=6, failed=0)
     wait_until(lambda: not any(alive(own) for own, _ in seen), what="the end of the processes")
@@ -299,6 +303,7 @@ async def test_system_exit_in_an_asyncio_task_does_not_end_the_job_process(tasks
 
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.usefixtures("with_and_without_preload")
 def test_job_completes_when_worker_and_job_process_both_get_sigterm_or_sighup(
     tasks: ModuleType, tmp_path: Path, server: Server, queue: str, number: int
 ) -> None:
@@ -368,6 +373,7 @@ def test_job_is_postponed_when_the_job_process_cannot_import_the_app(
     tasks: ModuleType, queue: str, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.app.execution.unknown_jobs._BACKOFF", Fixed(3_600_000))
+    end_template()  # with a template, no job process would import the app
     job = tasks.who.enqueue()
     (tmp_path / f"{tasks.__name__}.py").write_text("1 / 0")
     burst(tasks.mq)

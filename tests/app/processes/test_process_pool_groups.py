@@ -53,10 +53,11 @@ ctypes.CDLL(None).prctl(1, 0, 0, 0, 0)  # a job process has asked for a signal a
 """
 
 
-@pytest.fixture(params=["", AS_ON_MACOS], ids=["Linux", "no waitid or prctl"])
+@pytest.fixture(params=["Linux", "no waitid or prctl", "preload"])
 def program(request: pytest.FixtureRequest, tmp_path: Path, server: Server, queue: str) -> Iterator[Process]:
     require_linux("prctl")
-    process = Process(tmp_path, TASKS + request.param, server, queue, "--pool", "1")
+    tasks = TASKS + (AS_ON_MACOS if request.param == "no waitid or prctl" else "")
+    process = Process(tmp_path, tasks, server, queue, "--pool", "1", *["--preload"] * (request.param == "preload"))
     yield process
     process.signal(signal.SIGTERM)
     try:

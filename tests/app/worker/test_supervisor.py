@@ -60,8 +60,10 @@ def hoard(number: int) -> None:
     note("begun", number)
     sys.hoarded = bytearray(os.urandom(1)) * 300_000_000
 
-if (here / "crash").exists():
-    os.abort()
+@mq.on_startup
+def may_crash() -> None:
+    if (here / "crash").exists():
+        os.abort()
 """
 )
 
@@ -105,6 +107,7 @@ def test_each_process_registers_as_a_worker_and_one_sigterm_stops_all(start: Sta
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("with_and_without_preload")
 def test_killed_worker_is_replaced(start: Start, app: EchoMQ, queue: str) -> None:
     process = start("--processes", "2")
     first, second = serving(process, app, queue, 2)
@@ -147,6 +150,7 @@ def test_a_first_signal_gives_jobs_their_grace_and_a_second_hands_them_back(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("with_and_without_preload")
 def test_workers_finish_their_jobs_and_exit_when_the_supervisor_is_killed(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:
@@ -188,6 +192,7 @@ def test_burst_supervisor_exits_after_running_each_job_once(start: Start, app: E
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("with_and_without_preload")
 def test_worker_is_replaced_after_max_jobs(start: Start, app: EchoMQ, tmp_path: Path) -> None:
     for number in range(7):
         app.jobs["work"].enqueue(number, 0.01)

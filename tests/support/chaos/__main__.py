@@ -81,7 +81,7 @@ def _settle(servers: Deployment, processes: Sequence[AppProcess], journal: Journ
 
 
 def _run(
-    servers: Deployment, network: Network, folder: Path, seed: int, seconds: float, faults: str
+    servers: Deployment, network: Network, folder: Path, seed: int, seconds: float, faults: str, preload: bool
 ) -> dict[str, list[str]]:
     journal, over = Journal(folder), threading.Event()
     with EchoMQ(f"{servers.url}?connect_timeout=30&call_timeout=30", queues=["lanes"]) as mq:
@@ -90,6 +90,7 @@ def _run(
     if len(servers.nodes) > 1:
         url += "?replicas=1"
     environment = {"CHAOS_FOLDER": str(folder), "CHAOS_URL": url, "CHAOS_SEED": str(seed), "CHAOS_FAULTS": faults}
+    environment["CHAOS_PRELOAD"] = "1" if preload else ""
     processes = [AppProcess(name, folder, environment, servers.process_group) for name in (*WORKERS, *PRODUCERS)]
     nemeses = [ServerNemesis(seed, journal, over, servers, network), ProcessNemesis(seed, journal, over, processes)]
     ids_collide = faults == "collisions"
@@ -116,6 +117,7 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=10)
     parser.add_argument("--on", choices=("server", "sentinel", "cluster"), default="server")
     parser.add_argument("--faults", choices=("outages", "collisions"), default="outages")
+    parser.add_argument("--preload", action="store_true", help="two of the workers fork their job processes")
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
     parser.add_argument("--into", type=Path, default=Path("build/chaos"), help="where the run's folder is made")
     given = parser.parse_args()
@@ -123,13 +125,14 @@ def main() -> int:
         parser.error(f"MINUTES={given.minutes:g} leaves no time for faults: give more than 0")
     given.into.mkdir(parents=True, exist_ok=True)
     folder = Path(tempfile.mkdtemp(prefix=f"{given.on}-{given.seed}-", dir=given.into)).resolve()
-    print(f"make chaos MINUTES={given.minutes:g} ON={given.on} FAULTS={given.faults} SEED={given.seed}")
+    preload = " PRELOAD=1" if given.preload else ""
+    print(f"make chaos MINUTES={given.minutes:g} ON={given.on} FAULTS={given.faults} SEED={given.seed}{preload}")
     print(f"records: {folder}", flush=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     network = Network()
     with _servers(given.on, network) as servers:
         try:
-            faults = _run(servers, network, folder, given.seed, given.minutes * 60, given.faults)
+            faults = _run(servers, network, folder, given.seed, given.minutes * 60, given.faults, given.preload)
         finally:
             for node in (*servers.nodes, *getattr(servers, "sentinels", ())):
                 node.kill9()

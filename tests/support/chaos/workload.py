@@ -10,11 +10,13 @@ import random
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from datetime import timedelta
 from typing import Any
 
 from echomq import CatchUp, Cron, Every, Job, Worker, chain, current_job, flow, group, results
+from echomq.app.processes.app_loader import Address
+from echomq.app.worker.preload import preloaded
 from echomq.errors import DisconnectedError, EchoMQError, EnqueueManyError
 from support.chaos import batches, bursts, composed, resuming, streams, timely, transactions
 from support.chaos.app import BACKOFF, FOLDER, LIMITS, journal, limited_run, mq, run
@@ -269,17 +271,23 @@ async def _produce(*, blocking: bool) -> None:
                 tasks.create_task(send(Sender(number)))
 
 
+def _work(name: str) -> None:
+    if name != "worker-1":  # one stays as shipped
+        bursts.be_patient()
+    bursts.note_claims_ahead(name)
+    timely.note_claims_and_waits()
+    queues = [*QUEUES, *BATCH_QUEUES, name]
+    bursts.note_slots()
+    concurrency = "auto:60" if name == "worker-3" else 20
+    Worker(mq, queues=queues, concurrency=concurrency, lease=timedelta(seconds=WORKERS[name])).run()
+
+
 def main(name: str) -> None:
     """Be the worker or producer of that name."""
     logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(process)d %(levelname)s %(message)s")
     if name in WORKERS:
-        if name != "worker-1":  # one stays as shipped
-            bursts.be_patient()
-        bursts.note_claims_ahead(name)
-        timely.note_claims_and_waits()
-        queues = [*QUEUES, *BATCH_QUEUES, name]
-        bursts.note_slots()
-        concurrency = "auto:60" if name == "worker-3" else 20
-        Worker(mq, queues=queues, concurrency=concurrency, lease=timedelta(seconds=WORKERS[name])).run()
+        preloads = os.environ.get("CHAOS_PRELOAD") and name != "worker-1"
+        with preloaded(Address(f"{__name__}:mq")) if preloads else nullcontext():
+            _work(name)
     else:
         asyncio.run(_produce(blocking=name == "blocking"))
