@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import threading
 from collections import Counter
@@ -128,7 +129,7 @@ def test_repeatedly_crashing_worker_is_restarted_with_exponential_backoff(start:
     assert waits == ["500 ms", "1000 ms", "2000 ms"]
     assert "ended with SIGABRT" in log
     assert "3 times in a row" in log
-    assert log.count(" is process ") == 3, "the second one waits until the first can begin"
+    assert len(re.findall(r"worker \d is process", log)) == 3, "the second one waits until the first can begin"
     process.signal(signal.SIGTERM)
     assert process.wait() == 0
 

@@ -77,7 +77,7 @@ class _TemplateLoop:
         self._exits, self._wakeup = socket.socketpair()
         self._wakeup.setblocking(False)
         signal.set_wakeup_fd(self._wakeup.fileno(), warn_on_full_buffer=False)
-        self._app_handler = signal.signal(signal.SIGCHLD, lambda *_: None)
+        self._app_handler = signal.signal(signal.SIGCHLD, _wake_only)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGCHLD])
 
     def serve(self) -> None:
@@ -153,6 +153,10 @@ class _TemplateLoop:
         if (numpy_random := sys.modules.get("numpy.random")) is not None:
             numpy_random.seed()  # after a fork, Python reseeds only the generator of `random`
         return self._main(Template(socket.socket(fileno=requests)), list(fds))
+
+
+def _wake_only(*_: object) -> None:
+    """Do nothing. A signal reaches the wakeup descriptor only if it has a handler."""
 
 
 def _drop_tcp_connections() -> None:
