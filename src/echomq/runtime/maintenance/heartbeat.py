@@ -7,8 +7,9 @@ import json
 import os
 import secrets
 import socket
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import cache
 from typing import Final, cast
 
 from echomq.identity.minter import wall_clock_ms
@@ -37,8 +38,14 @@ _WRONG_CLOCK_MS: Final = 10_000
 _MAX_NAMES: Final = 5_000
 """The maximum number of job names that a worker lists, summed over the heartbeats of all its queues."""
 
-_nonces: Final = itertools.count(secrets.randbits(16))
-"""The source of worker name suffixes. It is a counter, so that two workers in one process never share a name."""
+
+@cache
+def _nonces(_pid: int) -> Iterator[int]:
+    """Return a process's source of worker name suffixes. Each fork gets its own, since pids are reused.
+
+    It is a counter, so that two workers in one process never share a name.
+    """
+    return itertools.count(secrets.randbits(16))
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +56,7 @@ class WorkerIdentity:
     host: str = field(default_factory=socket.gethostname)
     pid: int = field(default_factory=os.getpid)
     started_ms: int = field(default_factory=wall_clock_ms)
-    nonce: str = field(default_factory=lambda: f"{next(_nonces) % 0x10000:04x}")
+    nonce: str = field(default_factory=lambda: f"{next(_nonces(os.getpid())) % 0x10000:04x}")
     jobs: Collection[str] | None = field(default=None, compare=False)
     """The names of the jobs that the worker can run, or None if it accepts any job."""
     schedules: Mapping[str, Mapping[str, str]] | None = field(default=None, compare=False)
