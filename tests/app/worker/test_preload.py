@@ -156,6 +156,22 @@ def test_forks_do_not_return_into_the_program_that_ran_the_command(tmp_path: Pat
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "hang",
+    [
+        "threading.Thread(target=time.sleep, args=(600,)).start()",
+        "atexit.register(lambda first=os.getpid(): os.getpid() == first and time.sleep(600))",
+    ],
+    ids=["thread", "atexit"],
+)
+def test_supervisor_exits_although_something_from_the_import_never_ends(start: Start, hang: str) -> None:
+    more = f"import threading\nfrom echomq.app.worker import own_process\nown_process.MARGIN_S = 0.5\n{hang}\n"
+    supervisor = start("--max-jobs=9", "--burst", more=more)
+    assert supervisor.wait() == 1
+    assert "the supervisor exits without waiting any longer" in supervisor.log
+
+
+@pytest.mark.slow
 def test_tcp_connection_from_the_import_is_closed_in_forks_and_still_works_in_the_worker(
     start: Start, tmp_path: Path
 ) -> None:

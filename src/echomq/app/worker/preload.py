@@ -6,6 +6,7 @@ import atexit
 import gc
 import sys
 import threading
+import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from importlib import import_module
@@ -15,6 +16,7 @@ from echomq.app.app import App
 from echomq.app.execution import django_connections
 from echomq.app.processes import process_link
 from echomq.app.processes.app_loader import Address
+from echomq.app.worker import own_process
 from echomq.app.worker.own_process import log
 from echomq.identity import forks
 from echomq.identity.errors import EchoMQError, InvalidInputError
@@ -22,8 +24,11 @@ from echomq.identity.text import cut
 
 
 @contextmanager
-def preloaded(address: Address) -> Generator[App]:
-    """Import and yield the app. Within the block, child processes are forks of a template that has imported it too."""
+def preloaded(address: Address, *, supervises: bool = False) -> Generator[App]:
+    """Import and yield the app. Within the block, child processes are forks of a template that has imported it too.
+
+    If this process `supervises` workers, the app's threads and `atexit` functions can delay its exit only briefly.
+    """
     if not system.CAN_PRELOAD:
         raise InvalidInputError(
             f"--preload needs Linux, where forking is safe, and this is {system.NAME}: leave it out"
@@ -50,6 +55,15 @@ def preloaded(address: Address) -> Generator[App]:
         yield mq
     finally:
         process_link.end_template()
+        if supervises:
+            own_process.call_after(0, _limit_exit)
+
+
+def _limit_exit() -> None:
+    threading.main_thread().join()  # returns when the program starts to exit, which may be long after the command
+    time.sleep(own_process.MARGIN_S)
+    log.error("the supervisor exits without waiting any longer for the app's threads or atexit functions")
+    own_process.end_process(1)
 
 
 def _warn_of_threads() -> None:

@@ -215,7 +215,7 @@ def worker(
         if processes > 1 or reload or max_jobs is not None or max_rss is not None or not system.CAN_EXEC:
             from echomq.app.worker.supervisor import Supervisor
 
-            with preloaded(address) if preload else nullcontext():
+            with preloaded(address, supervises=True) if preload else nullcontext():
                 configure(log_level, log_format)
                 Supervisor(address, processes=processes, reload=reload, **options).run()
         else:
