@@ -21,7 +21,6 @@ from echomq.app.client.sending import asend, send
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import BlockingCallWarning, UndeclaredQueueWarning
 from echomq.app.inspect.queue_names import queue_of
-from echomq.app.payload.losses import LossWarnings
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codec, Codecs
 from echomq.protocol.call import Call, Plan
@@ -67,7 +66,6 @@ class Client:
         self._backend = Backend(connections)
         self._checked_queues = set[str]()
         self._warned_of_blocking = False
-        self._loss_warnings: dict[str, LossWarnings] = {}
 
     @property
     def queues(self) -> tuple[str, ...]:
@@ -352,12 +350,6 @@ class Client:
         """Return how far a test's clock is ahead of the server's: 0 outside a test, None while it is being advanced."""
         test = self._backend.test
         return 0 if test is None else test.ahead_ms()
-
-
-def loss_warnings_of(mq: Client, name: str) -> LossWarnings:
-    """Return the warnings for the named job's steps, signals and yielded items."""
-    by_name = mq._loss_warnings  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (not for users)
-    return by_name.get(name) or by_name.setdefault(name, LossWarnings(name))
 
 
 def _prefix(prefix: str) -> str:

@@ -27,13 +27,14 @@ from hashlib import sha256
 from types import CoroutineType
 from typing import Any, Final, NoReturn, TypeVar
 
-from echomq.app.client.client import Client, loss_warnings_of
+from echomq.app.client.client import Client
 from echomq.app.errors import SerializationError
 from echomq.app.jobs.checked_calls import is_cleaning_up
 from echomq.app.jobs.memo_state import MemoState
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Suspended
 from echomq.app.jobs.step_values import StepValue, split_unset, type_of_cursor, with_unset
 from echomq.app.jobs.transactions import OpenTransaction, Transaction, atomic_blocks
+from echomq.app.payload.losses import loss_warnings_of
 from echomq.app.payload.memo_values import MemoValue, unset_bytes, words
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.call import Plan

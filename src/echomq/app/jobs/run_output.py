@@ -7,13 +7,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Self
 
-from echomq.app.client.client import loss_warnings_of
 from echomq.app.errors import SerializationError
 from echomq.app.jobs.job_context import JobContext, claim_of, current_job, run_of
 from echomq.app.jobs.output_writer import OutputWriter
 from echomq.app.jobs.retry_snooze_discard import Discard
 from echomq.app.jobs.yielding_job import YieldingJob, yielding_job
 from echomq.app.payload.json_values import encode_value
+from echomq.app.payload.losses import loss_warnings_of
 from echomq.app.payload.memo_values import MemoValue
 from echomq.app.payload.return_values import NOT_KEPT, return_annotation
 from echomq.app.payload.user_codecs import Codecs

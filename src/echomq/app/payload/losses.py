@@ -10,6 +10,7 @@ import sys
 from collections.abc import Hashable, Iterator, Mapping, Set
 from functools import lru_cache
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 from echomq.app.payload.arrays import has_inferred_dtype, is_numeric_array, leaves_dtype_open, mentions_array
 from echomq.app.payload.json_values import is_equal, is_model
@@ -35,6 +36,15 @@ class LossWarnings:
         if key not in self._warned and (lost := dict.fromkeys(_losses(value, arrived, "it", keeps_unset))):
             self._warned.add(key)
             _log.warning("%s%s arrives changed: %s", subject, self._of_job, "; ".join(lost))
+
+
+_by_app: Final[WeakKeyDictionary[object, dict[str, LossWarnings]]] = WeakKeyDictionary()
+
+
+def loss_warnings_of(mq: object, name: str) -> LossWarnings:
+    """Return the warnings for the steps, signals and yielded items of an app's job with this name."""
+    by_name = _by_app.setdefault(mq, {})
+    return by_name.get(name) or by_name.setdefault(name, LossWarnings(name))
 
 
 def may_lose(kind: Any) -> bool:
