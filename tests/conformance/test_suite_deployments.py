@@ -13,7 +13,7 @@ from support.deployments.cluster import ClusterServers
 from support.deployments.managed import RENAMED
 from support.deployments.nodes import Deployment
 from support.deployments.sentinel import SentinelServers
-from support.servers import Kind, Server
+from support.servers import Server
 
 pytestmark = pytest.mark.deadline(180)
 
@@ -22,7 +22,7 @@ def passes(servers: Deployment) -> None:
     with ServerUnderTest(servers.url) as target:
         results = list(run(target, every()))
     assert {each.name: each.seen for each in results if each.status is ScenarioStatus.FAIL} == {}
-    lacks = () if servers.kind is Kind.VALKEY else ("native_lock_field", "native_lock_refuses")
+    lacks = () if servers.kind.expires_hash_fields else ("native_lock_field", "native_lock_refuses")
     lacks += () if find_module() else ("wires_agree",)
     assert {each.name for each in results if each.status is ScenarioStatus.SKIP} == set(lacks)
     assert [key for node in servers.primaries for key in node.execute("KEYS", "emq:*")] == []

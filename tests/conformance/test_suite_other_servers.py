@@ -71,7 +71,7 @@ def test_suite_passes_with_the_advised_acl_permissions(start_server: StartServer
     advised = acl_advice(parse_url("valkey://mail@h")).removeprefix(": ").split()
     done = patient_cli("conformance", limited(server, *advised[3:]), "--wire", wire)
     assert (done.returncode, failures(done)) == (0, []), done.stderr
-    lacks = {"native_lock_field", "native_lock_refuses"} if chosen() is not Kind.VALKEY else set[str]()
+    lacks = set[str]() if chosen().expires_hash_fields else {"native_lock_field", "native_lock_refuses"}
     lacks.add("resubscribe")  # which kills a connection
     skipped = {name for name, status in statuses(done).items() if status == "skip"}
     assert skipped == lacks | ({"wires_agree"} if chosen() is Kind.REDIS else set())

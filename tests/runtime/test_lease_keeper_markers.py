@@ -1,4 +1,4 @@
-"""The keeper says on the server that a job is held: its marker, and the field of its row where that can expire."""
+"""The keeper marks an active job on the server with a `:lock` key."""
 
 from __future__ import annotations
 
@@ -16,14 +16,10 @@ from echomq.runtime.active_jobs import ActiveJob, ActiveJobs
 from echomq.runtime.outcomes import DONE
 from echomq.wire import aconnect
 from support.consumer_scene import ConsumerScene, until
-from support.servers import wait_until, wire_6
+from support.servers import wait_until
 
 MINUTE = 60_000
 HOUR = 60 * MINUTE
-
-
-def fields_expire(scene: ConsumerScene) -> bool:
-    return any(scene.raw.execute("COMMAND", "INFO", "HPEXPIRE"))
 
 
 @pytest.mark.usefixtures("no_early_markers")
@@ -42,10 +38,7 @@ async def test_active_job_has_a_lock_marker_that_blocks_removal_until_it_complet
         await asyncio.to_thread(keeper.beat)
         assert scene.raw.execute("GET", row + ":lock") == b"1"
         assert MINUTE < scene.raw.execute("PTTL", row + ":lock") <= 2 * MINUTE
-        assert scene.row(job_id).get("lock") == ("1" if fields_expire(scene) else None)
-        if fields_expire(scene):
-            (left,) = scene.raw.execute("HPTTL", row, "FIELDS", "1", "lock")
-            assert MINUTE < left <= 2 * MINUTE
+        assert "lock" not in scene.row(job_id)
         async with aconnect(scene.server.url) as conn:
             with pytest.raises(LockedError):
                 await conn.run(admin.remove_job(scene.queue, job_id))
@@ -157,24 +150,3 @@ async def test_a_marker_that_could_not_be_set_is_set_later(
         await until(lambda: scene.raw.execute("EXISTS", scene.key(f"job:{job_id}:lock")))
         go.set()
         await until(lambda: consumer.tally.completed == 1)
-
-
-@pytest.mark.usefixtures("no_early_markers")
-async def test_hpexpire_support_is_checked_once_per_connection(scene: ConsumerScene) -> None:
-    scene.enqueue()
-    keeper = LeaseKeeper(scene.dial)
-    go = asyncio.Event()
-
-    async def handler(job: Claimed) -> None:
-        scene.seen.append(job)
-        await go.wait()
-
-    async with scene.consuming(handler, keeper=keeper, lease_ms=MINUTE, beat_ms=MINUTE):
-        await until(lambda: scene.seen)
-        before = scene.calls().get("command|info", 0)
-        for _ in range(3):
-            await asyncio.to_thread(keeper.beat)
-        # On wire 6 the connect asks as well, for the native commands.
-        assert scene.calls()["command|info"] - before == 1 + wire_6()
-        go.set()
-    await keeper.stop()

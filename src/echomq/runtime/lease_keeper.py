@@ -19,7 +19,6 @@ from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.identity.text import counted
 from echomq.protocol.backoff import Exponential, delay_ms
 from echomq.protocol.call import Call
-from echomq.protocol.errors import ServerError
 from echomq.runtime.active_jobs import ActiveJob, ActiveJobs
 from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.periodic_loop import log, log_failed_beat
@@ -62,7 +61,6 @@ class LeaseKeeper:
         self._stopping = False
         self._thread: threading.Thread | None = None
         self._connector: Connector | None = None
-        self._has_field_ttl = False
 
     async def start(self) -> None:
         """Start the thread."""
@@ -144,11 +142,11 @@ class LeaseKeeper:
             if _has_work(active_jobs, claimed_by) and _check_responsive(active_jobs)
         }
         if responsive and self._connector is None:
-            self._connect()
+            self._connector = self._connections.connect(self.name)
         failure: Exception | None = None
         for active_jobs, claimed_by in responsive.items():
             try:
-                extensions = active_jobs.extensions(field=self._has_field_ttl, claimed_by=claimed_by)
+                extensions = active_jobs.extensions(claimed_by=claimed_by)
             except Exception as error:  # noqa: BLE001  (raised after the other consumers' leases are extended)
                 failure = error
                 continue
@@ -166,7 +164,6 @@ class LeaseKeeper:
                 else:
                     active_jobs.kept(active, answer)
         if failure is not None:
-            # A reconnect may reach a different server, so its features must be detected again.
             self._disconnect()
             raise failure
 
@@ -176,14 +173,6 @@ class LeaseKeeper:
             max(min(active_jobs.lease_ms for active_jobs in wanted) / 8_000, _MIN_NODE_WAIT_S),
             self._connections.timeout,
         )
-
-    def _connect(self) -> None:
-        self._connector = self._connections.connect(self.name)
-        try:
-            known = self._connector.execute("COMMAND", "INFO", "HPEXPIRE")
-        except ServerError:
-            known = None  # the user is not allowed to run COMMAND INFO
-        self._has_field_ttl = isinstance(known, list) and any(known)
 
     def _disconnect(self) -> None:
         if self._connector is not None:

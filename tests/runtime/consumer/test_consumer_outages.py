@@ -174,7 +174,7 @@ async def test_job_with_an_invalid_id_does_not_block_renewing_other_leases(
         odd = stranger(claims.jobs[0])
         active_jobs = ActiveJobs(scene.queue, active | {odd}, MINUTE)
         for _ in range(2):
-            ((call, kept),) = active_jobs.extensions(field=False)
+            ((call, kept),) = active_jobs.extensions()
             assert set(kept) == active
             assert not (await conn.run(call)).lost
         assert odd.lost

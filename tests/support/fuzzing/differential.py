@@ -1,6 +1,6 @@
 """The differential test of the native module, as long as you like.
 
-    python -m support.fuzzing.differential [SEQUENCES] [--server valkey|valkey81|redis] [--seed N]
+    python -m support.fuzzing.differential [SEQUENCES] [--server KIND] [--seed N]
 
 Hypothesis drives random sequences of calls, hostile ones among them, on both wires of one server whose clock is set
 (support/fuzzing/compare_wires.py), and shrinks the first that is not the same on both. It prints how many were run.

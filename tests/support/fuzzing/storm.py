@@ -1,6 +1,6 @@
 """A storm of random commands at a live server with the native module, which has to stay up and sound.
 
-    python -m support.fuzzing.storm [COMMANDS] [--server valkey|valkey81|redis] [--seed N]
+    python -m support.fuzzing.storm [COMMANDS] [--server KIND] [--seed N]
         [--seconds S] [--folder FOLDER]
 
 First calls that a client could make, of every verb, pipelined over several connections, natively and as scripts, in

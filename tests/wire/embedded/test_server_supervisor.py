@@ -9,12 +9,15 @@ import re
 import shutil
 import signal
 import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from echomq.protocol.errors import EmbeddedServerError
-from echomq.wire.embedded import server_supervisor
+from echomq.wire.embedded import server_supervisor, start_on_demand
 from echomq.wire.embedded.folder import locate
 from echomq.wire.embedded.server_program import find_binary
 from echomq.wire.embedded.start_on_demand import EmbeddedSource
@@ -113,8 +116,8 @@ def test_durable_option_switches_a_running_server_to_appendfsync_always(home: Pa
 
 
 @pytest.mark.slow
-def test_start_waits_for_a_loading_server_and_reports_progress_on_timeout(
-    home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_start_waits_beyond_its_limit_for_a_loading_server_and_logs_the_progress(
+    home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     source = EmbeddedSource(home)
     source.prepare()
@@ -127,23 +130,24 @@ def test_start_waits_for_a_loading_server_and_reports_progress_on_timeout(
     slow.write_text(f'#!/bin/sh\nexec "{find_binary()}" "$@" --key-load-delay 200\n')
     slow.chmod(0o755)
     monkeypatch.setenv("ECHOMQ_SERVER_BIN", str(slow))
-    hasty = EmbeddedSource(home, start_s=0.3)
-    messages: list[str] = []
+    # A stalled server must not count as silent, so the limit is an hour, and this module's clock jumps past it.
+    skipped_s = []
+    clock = SimpleNamespace(monotonic=lambda: time.monotonic() + sum(skipped_s), sleep=time.sleep)
+    monkeypatch.setattr(start_on_demand, "time", clock)
+    caplog.set_level(logging.INFO, "echomq")
+    source = EmbeddedSource(home, start_s=3600)
 
-    def meets_the_reading() -> bool:
-        with pytest.raises(EmbeddedServerError) as late:
-            hasty.prepare()
-        messages.append(str(late.value))
-        return "still reading the files in" in messages[-1]
+    def reports() -> int:
+        return sum(bool(re.search(r"reading the files in .*: \d+ %", text)) for text in caplog.messages)
 
-    # A supervisor on a busy machine may need longer than that to get to the reading.
-    wait_until(meets_the_reading, what="a server that reads")
-    assert re.search(r": \d+ %.*try again", messages[-1])
-    assert not any("another machine" in text for text in messages)
-    call(home, "CONFIG", "SET", "key-load-delay", 0)
-    source.prepare()
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(source.prepare)
+        for count in range(1, 4):
+            wait_until(lambda count=count: reports() >= count or waiting.done(), what="a report of progress")
+            skipped_s.append(2000)
+        call(home, "CONFIG", "SET", "key-load-delay", 0)
+        waiting.result()
     assert int(call(home, "DBSIZE")) == 300_000
-    hasty.release()
     source.release()
 
 
@@ -216,9 +220,9 @@ def test_corrupt_aof_error_gives_working_repair_commands(home: Path) -> None:
     source.release()
 
 
-def test_corrupt_base_rdb_error_suggests_moving_the_data_aside(home: Path) -> None:
+def test_corrupt_base_file_error_suggests_moving_the_data_aside(home: Path) -> None:
     file = _filled(home, rewrite=True)
-    base = next(file.parent.glob("*.base.rdb"))
+    base = next(file.parent.glob("*.base.aof"))
     base.write_bytes(b"garbage" + base.read_bytes()[7:])
     with pytest.raises(EmbeddedServerError, match=r"(?s)its log says.*move .*data aside to begin anew"):
         EmbeddedSource(home).prepare()

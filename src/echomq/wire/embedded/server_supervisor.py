@@ -101,6 +101,9 @@ def server_arguments(home: str, socket: str, *, durable: bool, module: str = "")
         "appendonly": "yes",
         "appendfsync": "always" if durable else "everysec",
         "aof-load-truncated": "yes",
+        # Store plain commands, which every supported server can load. A dump opens only on the same kind of server, in
+        # the same or a newer version.
+        "aof-use-rdb-preamble": "no",
         "save": "",
         "maxmemory-policy": "noeviction",
         "hash-max-listpack-value": "1024",
@@ -325,7 +328,7 @@ class ServerSupervisor:
         self._server_pid = self._launch(server_fd)
         os.close(server_fd)
         write_atomically(self._path(SERVER_PID), f"{self._server_pid}\n")
-        self._log(f"started server {self._server_pid} on {self._socket}")
+        self._log(f"started server {self._server_pid} ({self._binary}) on {self._socket}")
         return ""
 
     def _await_old_server(self, server_fd: int) -> bool:

@@ -19,7 +19,7 @@ from echomq.wire.module_file import find_module
 from echomq.wire.url import Target
 
 START_S = 60.0
-"""Seconds a server may take to start responding, including loading its data."""
+"""Seconds a starting server may go without responding. Loading its data may take any time."""
 IDLE_VARIABLE = "ECHOMQ_IDLE_SECONDS"
 """How many seconds the embedded server keeps running once no process uses it. Default: 10."""
 _TRIES = 3
@@ -31,8 +31,8 @@ logger = logging.getLogger("echomq")
 class EmbeddedSource:
     """The server in a folder, shared by all processes that use that folder.
 
-    `durable` requests an fsync on every write instead of once a second. `start_s` is how long the server may take to
-    start. Thread-safe; a forked child takes its own lock on the server.
+    `durable` requests an fsync on every write instead of once a second. `start_s` is how long a starting server may
+    be silent. Thread-safe; a forked child takes its own lock on the server.
     """
 
     def __init__(
@@ -56,9 +56,8 @@ class EmbeddedSource:
     def prepare(self) -> Target:
         """Start the server if needed and return its address. Holds the users' lock until `release`."""
         folder = open_folder(self.home)
-        deadline = time.monotonic() + self._start_s
-        locks.hold(folder, self._holder, deadline=deadline)
-        _ensure_running(folder, durable=self.durable, deadline=deadline)
+        locks.hold(folder, self._holder, deadline=time.monotonic() + self._start_s)
+        _ensure_running(folder, durable=self.durable, start_s=self._start_s)
         return Target(path=folder.socket)
 
     def release(self) -> None:
@@ -80,23 +79,26 @@ def idle_s() -> float:
     return seconds
 
 
-def _ensure_running(folder: Folder, *, durable: bool, deadline: float) -> None:
+def _ensure_running(folder: Folder, *, durable: bool, start_s: float) -> None:
     """Wait until the server responds. The caller must hold the users' lock, which keeps it running.
 
-    The process that gets the start lock passes it to a new supervisor. All others just wait for the socket.
+    The process that gets the start lock passes it to a new supervisor. All others just wait for the socket. They
+    wait for as long as the server is loading, since a server that loses its users is stopped and must load again.
     """
     start = _Startup(folder, durable=durable)
     pause = 0.001
-    logged_at = time.monotonic()
+    logged_at = responded_at = time.monotonic()
     try:
         start.launch(locks.share_start_lock(folder))
         while (found := start.poll()) is not probe.ServerAnswer.UP:
             now = time.monotonic()
-            if now > deadline:
+            if found is probe.ServerAnswer.LOADING:
+                responded_at = now
+                if now - logged_at > _PROGRESS_S:
+                    logged_at = now
+                    logger.info("embedded server: %s", error_messages.progress(folder))
+            elif now - responded_at > start_s:
                 raise EmbeddedServerError(error_messages.start_timed_out(folder, found, ours=start.ours))
-            if found is probe.ServerAnswer.LOADING and now - logged_at > _PROGRESS_S:
-                logged_at = now
-                logger.info("embedded server: %s", error_messages.progress(folder))
             start.wait(pause)
             pause = min(pause * 1.5, 0.02)
     except OSError as error:
