@@ -34,7 +34,7 @@ help:
 	@echo "make differential SEQUENCES=10000   random calls on both wires: every reply and key the same"
 	@echo "make storm COMMANDS=1000000         random commands, hostile ones too, at a server that has to stay sound"
 	@echo "make fuzz SECONDS=60                the module under the address and undefined-behaviour sanitizers"
-	@echo "make dist    build the wheel and the source archive into build/dist"
+	@echo "make dist    build the source archive, this platform's wheel and a pure wheel into build/dist"
 	@echo "make clean   remove build/ and the caches"
 
 demo:
@@ -109,7 +109,7 @@ fuzz:
 	@sh native/fuzz/run $(SECONDS)
 
 dist:
-	@PYTHON="$(PYTHON)" sh .ci/venv build/venv dev
+	@PYTHON="$(PYTHON)" sh .ci/venv build/venv dist
 	@sh .ci/dist
 
 clean:

@@ -5,6 +5,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 4 * * 1"
 
 permissions:
   contents: read
@@ -18,10 +20,13 @@ jobs:
       image: python:3.11-bookworm
       # Tests kill processes and check that their children end. Without an init process, those would stay as zombies.
       options: --init
+    env:
+      PYTHON: /usr/local/bin/python3
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+      - name: Replace the pins with the newest releases, in the weekly run
+        if: github.event_name == 'schedule'
+        run: make pins && cat pins.txt
       - run: bash .ci/run
-        env:
-          PYTHON: /usr/local/bin/python3

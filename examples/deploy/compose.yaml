@@ -13,7 +13,7 @@ services:
       timeout: 20s
       start_period: 30s
   valkey:
-    image: valkey/valkey:9
+    image: valkey/valkey:9.1
     # With a volume that has only a snapshot, this starts empty. See "Turning on the append-only file" in docs/servers.md.
     command: valkey-server --appendonly yes --maxmemory-policy noeviction
     restart: unless-stopped
