@@ -98,8 +98,11 @@ async def start():
 def on_the_loop(work):
     return asyncio.run_coroutine_threadsafe(work, loop).result()
 
+# From Python 3.14, all_tasks() in the loop's second thread leaves out the tasks that the main thread created.
+tasks_of_main_thread = set()
+
 async def cancel_all():
-    for task in asyncio.all_tasks() - {{asyncio.current_task()}}:
+    for task in (asyncio.all_tasks() | tasks_of_main_thread) - {{asyncio.current_task()}}:
         task.cancel()
 
 def in_main_thread():
@@ -114,6 +117,7 @@ def plain(text):
 @mq.job(name="coroutine")
 async def coroutine():
     await asyncio.sleep(0)
+    tasks_of_main_thread.update(asyncio.all_tasks())
     return in_main_thread()
 
 mq.job(name="returns_a_coroutine")(lambda: coroutine.function())
