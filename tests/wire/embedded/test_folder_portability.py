@@ -145,7 +145,7 @@ def test_folder_of_0_5_converts_at_its_next_rewrite(home: Path) -> None:
 @pytest.mark.parametrize("older", OLDER_SERVERS)
 def test_error_for_a_folder_of_0_5_on_an_older_server_gives_a_command_that_converts_it(home: Path, older: Kind) -> None:
     copy_folder(STORED_BY_0_5.with_name("3d8a50fa"), home)
-    with pytest.raises(EmbeddedServerError, match="Nothing was changed") as caught, running(home, older):
+    with pytest.raises(EmbeddedServerError, match="Don't run `--fix`") as caught, running(home, older):
         pass
     (command,) = (shlex.split(line) for line in str(caught.value).splitlines() if line.startswith("  echomq "))
     converted = Path(command[-1])
@@ -165,4 +165,4 @@ def test_unknown_command_in_a_folder_is_not_reported_as_damage(home: Path) -> No
     advice = r"(?si)unknown command.*echomq copy"
     with pytest.raises(EmbeddedServerError, match=advice) as caught, running(home, Kind.VALKEY):
         pass
-    assert "--fix" not in str(caught.value)
+    assert "is damaged" not in str(caught.value)

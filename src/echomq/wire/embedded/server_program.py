@@ -34,7 +34,7 @@ def find_binary() -> str:
     if named:
         return _checked(named)
     installed = shutil.which("valkey-server")
-    if installed is not None and (_version(installed) or (0, 0)) >= _PREFERRED:
+    if installed is not None and (version := _version(installed)) is not None and version >= _PREFERRED:
         return str(Path(installed).absolute())
     packaged = _packaged()
     if packaged is not None:
