@@ -59,13 +59,16 @@ def test_command_getkeys_returns_the_keys_of_the_call(server: Server, verb: str)
 
 @pytest.mark.parametrize("verb", sorted(CALLS))
 def test_commands_have_the_expected_acl_categories(kind: Kind, server: Server, verb: str) -> None:
+    granted = {}
     with server.client() as client:
-        of = {c: f"emq.{verb}".encode() in client.execute("ACL", "CAT", c) for c in ("write", "sortedset", "fast")}
-        dangerous = client.execute("ACL", "CAT", "dangerous")
+        # Valkey 8.0 applies the categories of module commands, but ACL CAT doesn't list them.
+        for category in ("write", "sortedset", "fast", "dangerous"):
+            client.execute("ACL", "SETUSER", "one-category", "~*", "&*", f"+@{category}")
+            granted[category] = client.execute("ACL", "DRYRUN", "one-category", *CALLS[verb].native_words()) == b"OK"
+            client.execute("ACL", "DELUSER", "one-category")
     # Redis 7.0 has no ACL categories for module commands.
     known = kind is not Kind.REDIS
-    assert of == {"write": known, "sortedset": known, "fast": known and verb not in SLOW}
-    assert f"emq.{verb}".encode() not in dangerous
+    assert granted == {"write": known, "sortedset": known, "fast": known and verb not in SLOW, "dangerous": False}
 
 
 def test_acl_restricts_a_user_to_the_allowed_commands_and_keys(server: Server) -> None:
