@@ -11,6 +11,7 @@ import subprocess
 import sys
 import threading
 import time
+import warnings
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from pathlib import Path
@@ -57,6 +58,7 @@ def preloaded_if_asked(target: str) -> AbstractContextManager[object]:
     if not os.environ.get(PRELOAD):
         return nullcontext()
     faulthandler.cancel_dump_traceback_later()  # at its exit, a fork would wait for the watchdog's thread forever
+    warnings.filterwarnings("ignore", "This process .* is multi-threaded")  # pytest restores the filters after the test
     return preloaded(Address(target))
 
 

@@ -329,6 +329,7 @@ def test_finished_event_loops_are_garbage_collected(mq: EchoMQ) -> None:
     assert sum(loop() is not None for loop in loops) <= 1, "the last one goes with the next"
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_forked_child_waits_for_a_result_on_a_new_subscription(
     mq: EchoMQ, queue: str, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:

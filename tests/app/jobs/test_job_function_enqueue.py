@@ -163,6 +163,7 @@ def test_disconnected_error_from_enqueue_includes_the_job_id(start_server, queue
         assert "JOB" in error.__notes__[0]
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_enqueue_works_in_both_parent_and_child_after_a_fork(mq: EchoMQ, queue: str) -> None:
     @mq.job
     def work() -> None: ...

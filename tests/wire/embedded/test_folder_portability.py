@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import shlex
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -22,7 +25,6 @@ from support.embedded import call, copy_folder, folder, info, stop
 from support.every_verb import ALONE, FLOWS
 from support.raw import RawClient
 from support.servers import Kind, available, find_binary, wait_until
-from support.subprocesses import cli
 
 STORED_BY_0_5 = Path(__file__).parents[2] / "promises" / "stored" / "8265a388"
 OLDER_SERVERS = [kind for kind in available() if not kind.expires_hash_fields]
@@ -147,11 +149,14 @@ def test_error_for_a_folder_of_0_5_on_an_older_server_gives_a_command_that_conve
     copy_folder(STORED_BY_0_5.with_name("3d8a50fa"), home)
     with pytest.raises(EmbeddedServerError, match="Don't run `--fix`") as caught, running(home, older):
         pass
-    (command,) = (shlex.split(line) for line in str(caught.value).splitlines() if line.startswith("  echomq "))
-    converted = Path(command[-1])
+    (command,) = (line for line in str(caught.value).splitlines() if "echomq copy" in line)
+    converted = Path(shlex.split(command)[-1])
+    # The folder's other queues must not be left out because the shell names an app with a prefix.
+    (home / "prefixed.py").write_text("from echomq import EchoMQ\nmq = EchoMQ(prefix='staging')\n")
+    shell = {"ECHOMQ_APP": "prefixed:mq", "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
     with running(home, Kind.VALKEY) as client, running(converted, Kind.VALKEY):
         stored = lasting_keys(client, 0)
-        copied = cli(*command[1:])
+        copied = subprocess.run(command, shell=True, cwd=home, env=os.environ | shell, capture_output=True, text=True)
     assert copied.returncode == 0, copied.stderr
     with running(converted, older) as client:
         assert lasting_keys(client, 0) == stored
