@@ -329,27 +329,35 @@ def from_reply(text: str, *, verb: str, subject: str = "", token: str = "") -> S
     return kind(f"{where}{token_note}: {text}{tail}", reply=text)
 
 
+# The beginnings of stored errors that code matches. Scripts, workers of other releases and users' filters match them
+# too, so their text can never change.
+CANCELLED: Final = "cancelled"
+STALLED: Final = "stalled"
+DISCARDED: Final = "discarded: "
+PROCESS_DIED: Final = "its process "
+CHILD_FAILED: Final = "child {} failed: "
+
 ID_TAKEN: Final = "another job took its id"
 """The error that a parent records for a child that could not be added. `tell_parent.lua` has the same text."""
 
 
 def is_cancellation(reason: str | None) -> bool:
     """Return whether a dead job's `last_error` says that it was cancelled."""
-    return reason is not None and reason.startswith("cancelled")
+    return reason is not None and reason.startswith(CANCELLED)
 
 
 def as_cancellation(reason: str) -> str:
     """Return the `last_error` of a job that is cancelled for this reason."""
-    return reason if is_cancellation(reason) else f"cancelled: {reason}"
+    return reason if is_cancellation(reason) else f"{CANCELLED}: {reason}"
 
 
 def reason_of_child(reason: bytes, child: str) -> bytes | None:
     """Return the child's error, if a dead parent's `last_error` says that this child's failure killed the parent."""
-    start = f"child {child} failed: ".encode()
+    start = CHILD_FAILED.format(child).encode()
     return reason[len(start) :] if reason.startswith(start) else None
 
 
-_CHILD_PREFIX: Final = r"(?:discarded: )?child (JOB\w{11}) failed: "
+_CHILD_PREFIX: Final = f"(?:{DISCARDED})?" + CHILD_FAILED.format(r"(JOB\w{11})")
 """The prefix that each level of a flow adds to a child's error. A job that gathers also adds "discarded: "."""
 _CHILD_PREFIXES: Final = re.compile(f"(?:{_CHILD_PREFIX})*")
 
@@ -381,9 +389,9 @@ def cause_first(reason: str, child_name: str | None = None) -> str:
 
 def is_stall(reason: str, error_class: str | None) -> bool:
     """Whether a run failed because its worker or job process was lost. Such a failure uses up no attempt."""
-    return error_class is None and reason.startswith(("stalled", "its process "))
+    return error_class is None and reason.startswith((STALLED, PROCESS_DIED))
 
 
 def last_attempt(reason: str, *, failures: int, stalled: int) -> int:
     """Return the number of a dead job's last attempt. `failures` does not count an attempt whose lease expired."""
-    return failures + 1 if stalled and reason.startswith("stalled") else failures
+    return failures + 1 if stalled and reason.startswith(STALLED) else failures

@@ -8,7 +8,7 @@ from typing import Final
 
 from echomq.app.errors import split_traceback
 from echomq.identity.text import first_line
-from echomq.protocol.errors import cause_first, failed_children
+from echomq.protocol.errors import CHILD_FAILED, DISCARDED, cause_first, failed_children
 from echomq.protocol.views.job_view import LONG
 
 _ANY: Final = "*"
@@ -23,7 +23,7 @@ _CODE: Final = re.compile(
 )
 """Matches a traceback frame with its source lines, and the text that Python prints between exceptions."""
 
-_CHILDREN: Final = re.compile(r"(?:(?:discarded: )?child (?:JOB\w{11}|\*) failed: )+")
+_CHILDREN: Final = re.compile(f"(?:(?:{DISCARDED})?" + CHILD_FAILED.format(r"(?:JOB\w{11}|\*)") + ")+")
 """Matches the "child ... failed: " prefixes of a parent's error, of which there is one per generation.
 
 `tell_parent.lua`, or a job that gathers, adds such a prefix when it passes a child's error on to the parent.
@@ -94,4 +94,4 @@ def _parts(line: str) -> list[str]:
     rest = line[children.end() :] if children else line
     kind = found[0] if (found := _TYPE.match(rest)) else ""
     first, *others = _VARIABLE.split(rest[len(kind) :])
-    return [f"{f'child {_ANY} failed: ' if children else ''}{kind}{first}", *others]
+    return [f"{CHILD_FAILED.format(_ANY) if children else ''}{kind}{first}", *others]

@@ -30,7 +30,7 @@ from echomq.identity.minter import minter
 from echomq.identity.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, together
-from echomq.protocol.errors import ID_TAKEN, ServerError, ServerFullError
+from echomq.protocol.errors import CHILD_FAILED, ID_TAKEN, ServerError, ServerFullError
 from echomq.protocol.keys import Subkey, keys
 from echomq.protocol.limits import MAX_GATHERED
 from echomq.protocol.replies import Admission, State
@@ -270,7 +270,7 @@ class Gather:
         gone: list[str] = []
         for child, (status,) in zip(failed, (yield from together(asked)), strict=True):
             if status.state is State.DEAD:
-                self._memo.die(f"child {child} failed: {status.error}")
+                self._memo.die(f"{CHILD_FAILED.format(child)}{status.error}")
             if status.state is State.ABSENT and status.result is None:
                 gone.append(child)
         # A failed child that is no longer on the server was either deleted, or was retried and has just ended. In
@@ -280,7 +280,7 @@ class Gather:
         for child, reason in (
             yield from self._read("failed", [child for child in gone if child not in reporting])
         ).items():
-            self._memo.die(f"child {child} failed: {reason.decode(errors='replace')}")
+            self._memo.die(CHILD_FAILED.format(child) + reason.decode(errors="replace"))
 
 
 def _is_added(answer: object) -> bool:

@@ -24,6 +24,7 @@ from echomq.app.processes.process_link import (
     tree_of,
 )
 from echomq.identity.errors import EchoMQError
+from echomq.protocol.errors import PROCESS_DIED
 from echomq.protocol.replies import Claimed
 from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Mismatched, Outcome, Released, Retry, Waiting
 
@@ -217,7 +218,7 @@ class JobProcess:
             kind, *rest = await self._frame()
         if kind != "done":
             self.kill()
-            raise JobProcessDiedError(f"its process gave up: {' '.join(map(str, rest))}")
+            raise JobProcessDiedError(f"{PROCESS_DIED}gave up: {' '.join(map(str, rest))}")
         name, members, self.rss = rest
         self.job = None
         return _decode_outcome(name, members)
@@ -235,7 +236,7 @@ class JobProcess:
                 return message
             lane_pauses.add(*message[1:])
         self.kill()  # the process is useless without its link
-        raise JobProcessDiedError(f"its process ended with {exit_text(await asyncio.shield(self.exited))}")
+        raise JobProcessDiedError(f"{PROCESS_DIED}ended with {exit_text(await asyncio.shield(self.exited))}")
 
     def _exited(self, code: int) -> None:
         self.exited.set_result(code)

@@ -12,6 +12,7 @@ from typing import Final
 
 from echomq.identity.text import counted
 from echomq.protocol.call import Call
+from echomq.protocol.errors import STALLED
 from echomq.protocol.replies import Sweep
 from echomq.protocol.verbs.jobs import LEASE_MS
 from echomq.protocol.verbs.lapses import LapseRules, Recovery, recover
@@ -96,7 +97,7 @@ class LapseSweep:
             summary = counted(len(swept.recovered), "lapsed lease recovered", "lapsed leases recovered")
             log.warning("queue %s: %s: %s", queue, summary, _format_ids(swept.recovered))
         if stalled := tuple(job_id for job_id in swept.dead if job_id not in swept.cancelled):
-            fields = {"queue": queue, "outcome": "dead", "error": "stalled"}
+            fields = {"queue": queue, "outcome": "dead", "error": STALLED}
             summary = counted(len(stalled), "stalled job is dead", "stalled jobs are dead")
             log.error("queue %s: %s: %s", queue, summary, _format_ids(stalled), extra=fields)
         if gone := tuple(swept.cancelled):
@@ -112,7 +113,7 @@ class LapseSweep:
                 if (reason := swept.cancelled.get(job_id)) is not None:
                     watch.emit(Cancelled(queue, job_id, reason))
                 else:
-                    watch.emit(Dead(queue, job_id, "stalled"))
+                    watch.emit(Dead(queue, job_id, STALLED))
             self._parent_deaths.child_died(*swept.dead)
         self._then(swept)
         return len(swept.recovered) + len(swept.dead) + swept.reprieved >= self._limit
