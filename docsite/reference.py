@@ -13,11 +13,15 @@ import griffe
 _HIGH_LEVEL = ("echomq.app.", "echomq.dashboard.", "echomq.django.", "echomq.integrations.")
 """Where a name in a docstring means the class that `echomq` exports. The layers below have a `Retry` of their own."""
 
+_INTERNAL = "internal_"
+"""The prefix of members that only EchoMQ's own classes use. The reference leaves them out."""
+
 
 class Reference(griffe.Extension):
     """Links class names, spells out defaults and private type aliases, and lists a class's fields in its docstring."""
 
     def on_package(self, *, pkg: griffe.Module, **_: Any) -> None:
+        _remove_internal(pkg)
         objects, errors = list(_objects(pkg)), pkg["errors"]
         classes = {name: f"{module.path}.{name}" for module in (pkg, errors) for name in map(str, module.exports or ())}
         public = {name for module in pkg.modules.values() for name in map(str, module.exports or ())} | set(classes)
@@ -51,6 +55,16 @@ def _objects(parent: griffe.Object) -> Iterator[griffe.Object]:
         if isinstance(member, griffe.Object):
             yield member
             yield from _objects(member)
+
+
+def _remove_internal(package: griffe.Module) -> None:
+    """Remove internal members, and the parameters that a dataclass's constructor has for them."""
+    for each in list(_objects(package)):
+        if each.name.startswith(_INTERNAL) and each.parent:
+            del each.parent.members[each.name]
+        elif isinstance(each, griffe.Function):
+            public = [parameter for parameter in each.parameters if not parameter.name.startswith(_INTERNAL)]
+            each.parameters = griffe.Parameters(*public)
 
 
 def _with_links(text: str, classes: dict[str, str]) -> str:

@@ -73,6 +73,9 @@ INNER = {
 """Classes that no module exports, whose values EchoMQ alone makes. Their members are no promise. What gives such a
 value is one, and so is what wants it, unless a program has no way to get it."""
 
+HIDDEN = ("_", "internal_")
+"""The prefixes of members that are no promise: private ones, and those that only EchoMQ's other classes use."""
+
 Face = dict[str, str]
 """What is promised, each with its parameters where it can be called."""
 
@@ -170,7 +173,7 @@ def _of_class(name: str, kind: type) -> Iterator[Member]:
         yield Member(name, _parameters(kind))
     for each in dir(kind):
         raw = inspect.getattr_static(kind, each)
-        if (each.startswith("_") and each not in PROTOCOLS) or not _ours(kind, each) or isinstance(raw, enum.Enum):
+        if (each.startswith(HIDDEN) and each not in PROTOCOLS) or not _ours(kind, each) or isinstance(raw, enum.Enum):
             continue
         if type(raw).__module__ == "echomq.app.migration_hints":  # it only says that there is no such name
             continue
@@ -203,7 +206,7 @@ def _attributes(name: str, kind: type) -> Iterator[Member]:
                     gives = _named(each.__module__, ast.unparse(annotation))
                 case _:
                     continue
-            if not attribute.startswith("_"):
+            if not attribute.startswith(HIDDEN):
                 yield Member(f"{name}.{attribute}", gives=gives)
 
 
@@ -218,7 +221,8 @@ def _function(name: str, function: Any, called: Any) -> Member:
 def _parameters(called: Any) -> str:
     """Its parameters as one would write them, with `...` for every default."""
     signature = inspect.signature(called)
-    parameters = [plain for each in signature.parameters.values() for plain in _plain(each, called.__module__)]
+    promised = [each for each in signature.parameters.values() if not each.name.startswith("internal_")]
+    parameters = [plain for each in promised for plain in _plain(each, called.__module__)]
     return str(inspect.Signature(parameters)).replace("Ellipsis", "...")
 
 

@@ -8,12 +8,19 @@ from __future__ import annotations
 import pytest
 
 import echomq
+import echomq.runtime
 from promises.face import broken, face, read, things
 
 
 def test_public_names_and_signatures_are_backward_compatible() -> None:
     if wrong := broken(read(), face()):
         pytest.fail("\n".join(wrong), pytrace=False)
+
+
+def test_internal_members_and_parameters_are_not_promised() -> None:
+    assert hasattr(echomq.Worker, "internal_set_number")
+    assert hasattr(echomq.runtime.Retry("failed"), "internal_short_error")
+    assert [name for name, parameters in face().items() if "internal_" in name + parameters] == []
 
 
 def test_every_class_exposed_by_the_api_is_publicly_importable() -> None:

@@ -36,6 +36,7 @@ from echomq.protocol.verbs.result_purge import purge_own_ids, purge_results
 from echomq.protocol.verbs.run_notes import RunNote, record_run_info
 from support.call_runner import Scene
 from support.job_scenes import A, dead, enqueue, in_lane, later, make_active
+from support.packed_options import packed_options
 from support.schedule_scenes import LINE, entry, look, occurrence, put
 
 HOUR = 3_600_000
@@ -291,7 +292,7 @@ FLAT: dict[str, Verb] = {
         s.minter.mint_many(3),
         [b"p"] * 3,
         [
-            admission.packed_options(at_ms=at_ms, delay_ms=None, group=group, lane_text="a" if group else "")
+            packed_options(at_ms=at_ms, delay_ms=None, group=group, lane_text="a" if group else "")
             for at_ms, group in ((None, A), (5, A), (None, None))
         ],
     ),
@@ -392,7 +393,7 @@ LANES: dict[str, Verb] = {
         s.queue,
         [s.mint()],
         [b"p"],
-        [admission.packed_options(at_ms=None, delay_ms=None, group=A, lane_text="a", lane_rule=RULE)],
+        [packed_options(at_ms=None, delay_ms=None, group=A, lane_text="a", lane_rule=RULE)],
     ),
     "claim within a rule": lambda s: _then((_ruled(s), _ruled(s)), lambda: jobs.claim_many(s.queue, 2)),
     "complete of a rule's last job": lambda s: jobs.complete(s.queue, _active_ruled_job(s), 1),

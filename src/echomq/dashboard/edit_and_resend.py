@@ -10,7 +10,6 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from echomq.app.app import remotes_of
 from echomq.app.client.lane_options import in_lane
 from echomq.app.client.send_options import Place, SendOptions, copied
 from echomq.app.errors import EnvelopeError
@@ -120,7 +119,7 @@ def _is_unchanged(key: str, old: dict[str, Any], new: dict[str, Any]) -> bool:
 
 
 def _function(visit: Visit, call: Envelope) -> JobFunction[..., Any] | None:
-    return visit.mq.names.get(call.job) or remotes_of(visit.mq).get(call.job)
+    return visit.mq.names.get(call.job) or visit.mq.internal_remotes.get(call.job)
 
 
 def _with_lane_options(

@@ -13,7 +13,6 @@ from typing import Final
 from django.apps import apps
 from django.utils.module_loading import module_has_submodule
 
-from echomq.app.app import remotes_of
 from echomq.django._app import ALIAS, mq
 from echomq.django._framework import TASK_CLASSES, InvalidTask
 from echomq.django._tasks import job_of
@@ -42,7 +41,7 @@ def import_at_startup() -> None:
 def import_module_of(job_name: str) -> None:
     """Import the module that a job is named after, if it is part of an installed app and the job is not remote."""
     name = job_name.rpartition(".")[0]
-    if apps.get_containing_app_config(name) is None or "__main__" in name or job_name in remotes_of(mq):
+    if apps.get_containing_app_config(name) is None or "__main__" in name or job_name in mq.internal_remotes:
         return
     try:
         _import(name)

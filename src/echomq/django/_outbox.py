@@ -18,7 +18,6 @@ from django.db import DEFAULT_DB_ALIAS, OperationalError, connections, transacti
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.connection import ConnectionProxy
 
-from echomq.app.app import periodic_tasks_of
 from echomq.app.client.job_handle import Job
 from echomq.app.jobs.flow_tree import CallOrFlow
 from echomq.app.times import Seconds
@@ -171,7 +170,7 @@ def turn_on() -> None:
         raise misconfigured(
             ALIAS, "the outbox learns of commits from Django: leave the default database's AUTOCOMMIT on"
         )
-    periodic_tasks_of(mq).append(partial(_relay.sweep, _rows))
+    mq.internal_periodic_tasks.append(partial(_relay.sweep, _rows))
 
 
 def _check_is_on() -> None:

@@ -13,7 +13,7 @@ from django.utils import timezone
 
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo
 from echomq.app.jobs.generators import collecting
-from echomq.app.jobs.job_context import JobContext, check_return, current_job, ending_of, timeout_of
+from echomq.app.jobs.job_context import JobContext, check_return, current_job, ending_of
 from echomq.app.jobs.retry_snooze_discard import Discard
 from echomq.app.payload.depends import signature_of
 from echomq.django._app import mq, sender_of_signals
@@ -59,7 +59,7 @@ class _Run:
 
     def returned(self, value: object) -> object:
         """Record that the task succeeded, and return the value to store as its result."""
-        if self._job.cancelled and (late := timeout_of(self._job)) is not None:
+        if self._job.cancelled and (late := self._job.internal_timeout()) is not None:
             raise late  # the worker has already failed this attempt with a timeout
         check_return(self._job)
         try:
@@ -81,7 +81,7 @@ class _Run:
         error = ending_of(self._job) or error
         if self._job.will_retry(error):
             return False
-        path, text = class_path(timeout_of(self._job) or error), traceback_text(error, error.__traceback__)
+        path, text = class_path(self._job.internal_timeout() or error), traceback_text(error, error.__traceback__)
         self.result.errors.append(base.TaskError(exception_class_path=path, traceback=text))
         update(self.result, status=base.TaskResultStatus.FAILED, finished_at=timezone.now())
         return True

@@ -82,7 +82,7 @@ class OpenTelemetry:
         if carrier:
             sending.meta[_META] = carrier
 
-    def _after_send(self, send: WatchedSend) -> None:
+    def internal_after_send(self, send: WatchedSend) -> None:
         """Record the span and metrics of a send. This runs afterwards, when all the jobs of a bulk send are known."""
         ended_ns, outcomes = time.time_ns(), list(send.outcomes())
         metas = (job.options.meta for job, _ in outcomes[:_MAX_LINKS])
@@ -122,7 +122,7 @@ class OpenTelemetry:
     def around(self, job: JobContext) -> AbstractContextManager[object]:
         """Start the attempt's span, which stays the current span until the returned context manager exits."""
         sender = _sender_context(job.meta)
-        attributes = _attributes("process", "process", job.queue, job.name, job._mq)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+        attributes = _attributes("process", "process", job.queue, job.name, job.internal_mq)
         self._consumed.add(1, attributes)
         if (wait_s := waited_s(job)) is not None:
             self._waits.record(wait_s, attributes)

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Final, TypeAlias
 from weakref import WeakValueDictionary
 
-from echomq.app.jobs.job_context import JobContext, is_interruption, timeout_of
+from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Snooze, Suspended, retry_in
 from echomq.protocol.errors import JobCancelledError
 
@@ -42,11 +42,11 @@ def failure_of(job: JobContext, raised: BaseException | None) -> BaseException |
 
     A snooze, a wait, a cancellation or a shutdown is not a failure.
     """
-    if job.cancelled and (timeout := timeout_of(job)) is not None:
+    if job.cancelled and (timeout := job.internal_timeout()) is not None:
         return timeout  # the worker failed the job with a timeout while it was still running
     kind = type(raised)  # not isinstance(): an exception can override `__class__`
     if raised is None or issubclass(kind, Snooze | Suspended | Cancelled | JobCancelledError):
         return None
-    if issubclass(kind, asyncio.CancelledError) and is_interruption(job, kind):
+    if issubclass(kind, asyncio.CancelledError) and job.internal_is_interruption(kind):
         return None
     return raised if (retry := retry_in(raised)) is None else retry.about

@@ -18,7 +18,7 @@ from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, async_scoped_sessi
 from sqlalchemy.orm import Session, SessionTransaction, scoped_session
 from sqlalchemy.schema import CreateIndex, CreateTable
 
-from echomq.app.app import App, periodic_tasks_of
+from echomq.app.app import App
 from echomq.app.client.job_handle import Job
 from echomq.app.client.sending import Chunk, Sent, asend_batches
 from echomq.app.jobs.flow_tree import CallOrFlow
@@ -113,7 +113,7 @@ class Outbox:
         self._has_table = False
         self._rows = _Rows(self._engine, self._schema, self._relay)
         sweep = partial(self._relay.sweep, self._rows)
-        periodic_tasks_of(mq).append(partial(util.greenlet_spawn, sweep) if engine.dialect.is_async else sweep)
+        mq.internal_periodic_tasks.append(partial(util.greenlet_spawn, sweep) if engine.dialect.is_async else sweep)
 
     def add(self, session: Session | scoped_session[Any], call: CallOrFlow[R]) -> Job[R]:
         """Write a job in the session's transaction, and send it after the commit: `outbox.add(session, send.s("ada"))`.

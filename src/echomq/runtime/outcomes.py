@@ -55,7 +55,7 @@ class Retry(Outcome):
     error_class: str = field(default="", compare=False, repr=False)
     _step: tuple[str, int, int] | None = field(default=None, compare=False, repr=False)
     """The step in which the attempt failed, as the fields of a `FailedStep`."""
-    _short_error: ShortError | None = field(default=None, compare=False, repr=False)
+    internal_short_error: ShortError | None = field(default=None, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         _check_error_text("Retry", self.error)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from weakref import WeakKeyDictionary
-
 
 class TimedOutThreads:
     """Counts how many of a worker's `slots` are occupied by functions that keep running after their timeout."""
@@ -16,16 +14,3 @@ class TimedOutThreads:
     def hold_every_slot(self) -> bool:
         """Whether the worker is stuck: it can start no job until a timed-out function returns."""
         return self.count >= self.slots
-
-
-_shared = WeakKeyDictionary[object, TimedOutThreads]()
-
-
-def timed_out_threads(shared: object, slots: int) -> TimedOutThreads:
-    """Return the counter that is shared by all consumers with the same `SharedConcurrency`."""
-    return _shared.setdefault(shared, TimedOutThreads(slots))
-
-
-def count_in(shared: object, count: TimedOutThreads) -> None:
-    """Make the consumers that will use this `SharedConcurrency` share the existing counter `count`."""
-    _shared[shared] = count

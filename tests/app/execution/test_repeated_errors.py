@@ -41,7 +41,7 @@ def retry_of(function: Any, *args: object) -> Retry:
     with pytest.raises(Exception) as caught:
         function(*args)
     text, short = retry_texts(caught.value)
-    return Retry(text, _short_error=short)
+    return Retry(text, internal_short_error=short)
 
 
 def saturated() -> RepeatedErrors:

@@ -17,7 +17,6 @@ from echomq.app.execution import django_connections
 from echomq.app.worker import auto_slots
 from echomq.app.worker.auto_concurrency import Reading
 from echomq.app.worker.concurrency_option import slot_range
-from echomq.runtime.consumer.consumer import is_stuck
 from support.consumer_scene import until
 from support.deployments.cluster import ClusterServers
 from support.servers import Server
@@ -290,9 +289,9 @@ async def test_worker_is_stuck_only_if_timed_out_threads_hold_all_current_slots(
     try:
         async with working(concurrency="auto", queues=[queue]) as worker:
             await until(lambda: worker.consumers and worker.consumers[0].late == 12)
-            assert not is_stuck(worker.consumers[0])
+            assert not worker.consumers[0].internal_is_stuck
             rule.slots = 12
-            await until(lambda: is_stuck(worker.consumers[0]))
+            await until(lambda: worker.consumers[0].internal_is_stuck)
     finally:
         go.set()
 

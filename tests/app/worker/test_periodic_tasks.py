@@ -8,7 +8,6 @@ import threading
 import pytest
 
 from echomq import EchoMQ
-from echomq.app.app import periodic_tasks_of
 from echomq.app.worker import periodic_tasks
 from support.apps import burst
 from support.consumer_scene import until
@@ -21,7 +20,7 @@ def _often(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_burst_worker_runs_periodic_tasks_before_claiming_but_drain_skips_them(mq: EchoMQ) -> None:
     job, sent = mq.job(name="job")(lambda: "ran"), []
-    periodic_tasks_of(mq).append(lambda: sent or sent.append(job.enqueue()))
+    mq.internal_periodic_tasks.append(lambda: sent or sent.append(job.enqueue()))
     with mq.testing():
         mq.drain_blocking()
     assert sent == []
@@ -38,7 +37,7 @@ async def test_hanging_periodic_task_does_not_block_jobs_other_tasks_or_stop(
     async def count() -> None:
         calls.append(None)
 
-    periodic_tasks_of(mq).extend([released.wait, count])
+    mq.internal_periodic_tasks.extend([released.wait, count])
     try:
         async with working():
             assert await (await job.aenqueue()).result(40) == "ran"
@@ -60,7 +59,7 @@ async def test_running_periodic_task_finishes_before_the_shutdown_hooks(
         await asyncio.sleep(0.1)  # the work
         steps.append("ended")
 
-    periodic_tasks_of(mq).append(slow)
+    mq.internal_periodic_tasks.append(slow)
     async with working() as worker:
         await until(lambda: worker.consumers)
     assert steps[-2:] == ["ended", "shutdown"]

@@ -16,6 +16,7 @@ from echomq.protocol.validation import MAX_MS
 from echomq.protocol.verbs import admin, admission, jobs, lanes
 from support.call_runner import Scene
 from support.job_scenes import HOUR
+from support.packed_options import packed_options
 
 GROUPS = [lanes.lane_id(f"tenant {n}") for n in range(4)]
 Options = dict[str, Any]
@@ -26,7 +27,7 @@ def options(group: str | None = None, at_ms: int | None = None, delay_ms: int | 
 
 
 def many(scene: Scene, ids: Sequence[str], given: Sequence[Options]) -> Call[tuple[Admission | ServerError, ...]]:
-    packed = [admission.packed_options(**each) for each in given]
+    packed = [packed_options(**each) for each in given]
     return admission.admit_many(scene.queue, ids, [job_id.encode() for job_id in ids], packed)
 
 
@@ -107,9 +108,7 @@ def test_admit_many_with_dedup_keys_is_equivalent_to_single_admit_calls(scene: S
         scene.execute("FLUSHDB")
         keys_in_use(scene, holders)
         if together:
-            packed = [
-                admission.with_key(admission.packed_options(**one), key) for one, key in zip(given, keys, strict=True)
-            ]
+            packed = [admission.with_key(packed_options(**one), key) for one, key in zip(given, keys, strict=True)]
             verdicts = scene.run(admission.admit_many(scene.queue, ids, [b"p"] * len(ids), packed))
             answers = list(map(admission.accepted, verdicts, ids))
         else:

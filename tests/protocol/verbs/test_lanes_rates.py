@@ -15,6 +15,7 @@ from echomq.protocol.verbs import admission, jobs, lanes
 from support.call_runner import Runner, Scene
 from support.frozen_clock import FrozenClock
 from support.invariants import check_queue_invariants
+from support.packed_options import packed_options
 from support.servers import chosen, wire_6
 
 PERIOD_MS = 10
@@ -95,7 +96,7 @@ class Run:
             call = admission.admit(scene.queue, ids[0], b"p", **options)
             scene.run(admission.with_lane_rule(call, rule) if rule else call)
         else:
-            packed = admission.packed_options(**options, lane_rule=rule)
+            packed = packed_options(**options, lane_rule=rule)
             scene.run(admission.admit_many(scene.queue, ids, [b"p"] * len(ids), [packed] * len(ids)))
         lane.waiting |= dict.fromkeys(ids, (priority, self.now_ms + (delay_ms or 0)))
 

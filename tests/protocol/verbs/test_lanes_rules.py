@@ -11,6 +11,7 @@ from echomq.protocol.verbs import admin, admission, jobs, lanes
 from echomq.protocol.views import lane_view
 from support.call_runner import PAST, Scene
 from support.job_scenes import HOUR, A, enqueue, found, in_lane
+from support.packed_options import packed_options
 
 B = lanes.lane_id("b")
 ONE_AN_HOUR = f"0 1 {HOUR}"
@@ -20,9 +21,7 @@ def send(scene: Scene, rule: str | None, *names: str, delay_ms: int | None = Non
     """Send a job to each of these lanes."""
     ids = scene.minter.mint_many(len(names))
     options = [
-        admission.packed_options(
-            at_ms=None, delay_ms=delay_ms, group=lanes.lane_id(name), lane_text=name, lane_rule=rule
-        )
+        packed_options(at_ms=None, delay_ms=delay_ms, group=lanes.lane_id(name), lane_text=name, lane_rule=rule)
         for name in names
     ]
     scene.run(admission.admit_many(scene.queue, ids, [b"p"] * len(ids), options))

@@ -11,13 +11,14 @@ from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import admission, lanes
 from echomq.wire import aconnect
 from support.consumer_scene import ConsumerScene, until
+from support.packed_options import packed_options
 
 MINUTE = 60_000
 LANE = lanes.lane_id("acme")
 
 
 async def fill(scene: ConsumerScene, count: int, rule: str = "0 1 30") -> None:
-    options = admission.packed_options(at_ms=None, delay_ms=None, group=LANE, lane_text="acme", lane_rule=rule)
+    options = packed_options(at_ms=None, delay_ms=None, group=LANE, lane_text="acme", lane_rule=rule)
     async with aconnect(scene.server.url) as conn:
         await conn.run(
             admission.admit_many(scene.queue, [mint() for _ in range(count)], [b"x"] * count, [options] * count)

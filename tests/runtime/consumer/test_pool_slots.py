@@ -13,7 +13,6 @@ import pytest
 
 from echomq.protocol.replies import Claimed
 from echomq.runtime import Bury, Consumer, SharedConcurrency
-from echomq.runtime.consumer.consumer import is_stuck
 from echomq.runtime.consumer.handler_runner import InThread, Router
 from echomq.runtime.consumer.pool_slots import PoolSlots
 from support.consumer_scene import ConsumerScene, Lockstep, until
@@ -88,5 +87,5 @@ async def test_a_timed_out_thread_holds_a_slot_of_the_worker_but_no_process(scen
     async with AsyncExitStack() as stack:
         consumer = await serve(stack, scenes[0], router, PoolSlots(SharedConcurrency(SLOTS), 1, strict=False))
         stack.callback(freed.set)
-        await until(lambda: is_stuck(consumer))
+        await until(lambda: consumer.internal_is_stuck)
         assert consumer.late == consumer.tally.claimed == SLOTS

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from echomq import EchoMQ, JobContext, current_job
-from echomq.app.jobs.job_context import claim_of
 from echomq.protocol.verbs.audit import audit
 from support.faults import leftovers
 from support.faults.fleet import Action, Answer, App, Fleet, Release
@@ -75,7 +74,7 @@ class World:
 
     def record(self, tag: str, job: JobContext | None = None) -> None:
         """In a job, record an effect."""
-        _, claimed = claim_of(job or current_job())
+        claimed = (job or current_job()).internal_claimed
         process = scheduler.current_process()
         self.effects.append(Effect(tag, claimed.id, claimed.attempts, process, scheduler.now()))
         self.network.trace("EFFECT %s, by %s in %s", tag, claimed.id, process.name)

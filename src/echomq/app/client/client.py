@@ -79,7 +79,7 @@ class Client:
     def _result_ttl_ms(self, name: str) -> int:  # noqa: ARG002  (an `App` knows the function)
         return 0
 
-    def _send_options_of(self, name: str) -> SendOptions:  # noqa: ARG002  (an `App` knows the function)
+    def internal_send_options_of(self, name: str) -> SendOptions:  # noqa: ARG002  (an `App` knows the function)
         """Return the options that the named job is defined with."""
         return NO_OPTIONS
 

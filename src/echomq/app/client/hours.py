@@ -58,6 +58,11 @@ class Hours:
     def __hash__(self) -> int:
         return hash(self._stored)
 
+    @property
+    def internal_text(self) -> str:
+        """The hours as they are stored in a job's envelope."""
+        return self._stored
+
     def next_open(self, at: datetime | None = None) -> datetime:
         """Return `at` (default: now) if it is within the hours, or else their next opening time, in their time zone."""
         from echomq.scheduling.hours_opening import opening_ms
@@ -72,4 +77,4 @@ def stored_text(keyword: str, value: Hours) -> str:
     """Check the option `during`, and return its text for the envelope."""
     if not isinstance(value, Hours):
         raise InvalidInputError(f"{keyword} must be like Hours('09:00-17:00', tz='Asia/Tokyo'), not {value!r:.200}")
-    return value._stored  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (no name for users)
+    return value.internal_text

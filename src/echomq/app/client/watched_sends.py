@@ -18,7 +18,7 @@ _Sent = TypeVar("_Sent", bound=tuple[list[Send], list[str], list[Any]])
 
 @dataclass(frozen=True, slots=True)
 class Watcher:
-    """A `before_enqueue` hook, paired with the `_after_send` method by which its middleware learns each outcome."""
+    """A `before_enqueue` hook, paired with its middleware's `internal_after_send`, which learns each outcome."""
 
     mq: Connected | None
     before: SendHook

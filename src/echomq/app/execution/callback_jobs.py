@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from echomq.app.app import App, on_dead_of
+from echomq.app.app import App
 from echomq.app.client.planned import Send, new_send
 from echomq.app.client.receipts import receipt_of, with_token
 from echomq.app.client.send_options import NO_OPTIONS, SendOptions, stored_options
@@ -102,7 +102,7 @@ class CallbackFactory:
                 return None
             envelope = Envelope(1, name)
         job = self._jobs.get(envelope.job)
-        own = Callbacks(on_dead=on_dead_of(self._mq)) if job is None else job.defaults.callbacks
+        own = Callbacks(on_dead=self._mq.internal_on_dead) if job is None else job.defaults.callbacks
         chosen = _choose_callback("on_dead", envelope, own)
         if isinstance(envelope.on_dead, str) and envelope.on_dead != chosen.name:
             # The sender's code named a different `on_dead` callback than this worker's code. Use the sender's.

@@ -17,7 +17,7 @@ from typing import Any, Final
 from echomq.app.execution.dependency_injection import Created, LoopManager, Needs, Values, resolve, resolve_in_thread
 from echomq.app.execution.returned_coroutines import await_for_thread
 from echomq.app.execution.side_threads import SideThreads, await_on_loop
-from echomq.app.jobs.job_context import JobContext, check_return, run_of
+from echomq.app.jobs.job_context import JobContext, check_return
 from echomq.app.jobs.middleware import Hook, Layer
 from echomq.identity.callables import is_awaitable
 from echomq.runtime import fork_guard
@@ -64,7 +64,7 @@ class MiddlewareRunner:
             return await function(*args, **kwargs)
         value: object = None
         failure: BaseException | None = None
-        run, created = run_of(self._job), Created()
+        run, created = self._job.internal_run, Created()
         async with AsyncExitStack() as stack:
             try:
                 given = await resolve(self._needs, self._values, stack, self._side_threads, created)
@@ -128,7 +128,7 @@ class MiddlewareRunner:
             return self._awaited(function(*args, **kwargs), token)
         value: object = None
         failure: BaseException | None = None
-        run, created = run_of(self._job), Created()
+        run, created = self._job.internal_run, Created()
         with ExitStack() as stack:
             try:
                 given = resolve_in_thread(self._needs, self._values, stack, self._loop, created)

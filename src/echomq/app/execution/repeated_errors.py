@@ -6,7 +6,6 @@ import time
 from dataclasses import dataclass
 from typing import Final
 
-from echomq.runtime.error_text import ShortError
 from echomq.runtime.outcomes import Retry
 
 WHOLE_PER_MINUTE: Final = 100
@@ -33,7 +32,7 @@ class RepeatedErrors:
 
     def text_for(self, job_id: str, retry: Retry, *, is_last: bool) -> str:
         """Count a failure, and return the error to store and log."""
-        if (short_error := _short_error_of(retry)) is None:
+        if (short_error := retry.internal_short_error) is None:
             return retry.error
         stack, short_text = short_error
         count, now = self._counts.get(stack), time.monotonic()
@@ -53,9 +52,5 @@ class RepeatedErrors:
 
         Until then, errors refer to the first job with their stack, which is not logged if it has lost its lease.
         """
-        if (short_error := _short_error_of(retry)) and (count := self._counts.get(short_error[0])):
+        if (short_error := retry.internal_short_error) and (count := self._counts.get(short_error[0])):
             count.example = job_id
-
-
-def _short_error_of(retry: Retry) -> ShortError | None:
-    return retry._short_error  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]

@@ -13,7 +13,7 @@ from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze, retry_in
 from echomq.app.payload.encoding import Envelope
 from echomq.protocol.backoff import Exponential, Fixed, Jitter, delay_ms
-from echomq.protocol.errors import JobCancelledError, as_cancellation
+from echomq.protocol.errors import DISCARDED, JobCancelledError, as_cancellation
 from echomq.protocol.replies import Claimed
 from echomq.runtime.cancellation import LOST, current
 from echomq.runtime.error_text import class_path, retry_texts, traceback_of, with_traceback
@@ -45,14 +45,16 @@ def outcome_of_error(error: BaseException, job: JobFunction[..., Any], claimed: 
         wait_ms = 0 if is_last_attempt(claimed.failures, max_attempts) else _backoff_ms(job, envelope, failures)
     cause = error if retry is None else retry.about
     text, short = retry_texts(cause)
-    return Retry(text, delay_ms=wait_ms, max_attempts=max_attempts, error_class=class_path(cause), _short_error=short)
+    return Retry(
+        text, delay_ms=wait_ms, max_attempts=max_attempts, error_class=class_path(cause), internal_short_error=short
+    )
 
 
 def _requested_outcome(error: BaseException) -> Outcome | None:
     if isinstance(error, Snooze):
         return Later(error.delay_ms)
     if isinstance(error, Discard):
-        return _dead_outcome(f"discarded: {error.reason}", error)
+        return _dead_outcome(f"{DISCARDED}{error.reason}", error)
     if isinstance(error, Cancelled | JobCancelledError):
         return _cancelled(error)
     return None

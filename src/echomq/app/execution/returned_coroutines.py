@@ -13,7 +13,7 @@ from collections.abc import Awaitable
 from typing import Any
 
 from echomq.app.execution import timeouts
-from echomq.app.jobs.job_context import JobContext, run_of
+from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.retry_snooze_discard import Cancelled
 from echomq.runtime.cancellation import RunToken
 
@@ -37,7 +37,7 @@ async def await_for_thread(work: Awaitable[object], job: JobContext, token: RunT
     try:
         return await unless_cancelled(work, token)
     except BaseException as error:
-        if (state := run_of(job).used_memo()) is not None:
+        if (state := job.internal_run.used_memo()) is not None:
             await state.afinish_steps()
         if limit is not None and limit.expired and not token.interrupted:
             raise timeouts.coroutine_error(job, error) from error

@@ -18,7 +18,7 @@ from echomq.app.client.flow_sending import asend_flow, send_flow
 from echomq.app.client.job_handle import Job
 from echomq.app.client.send_options import Use
 from echomq.app.jobs.bulk_send import EnqueueManyError, asend_all, send_all
-from echomq.app.jobs.flow_tree import CallOrFlow, Flow, FlowJobs, checked_tops, handles_of, has_ordered_flow, shared_by
+from echomq.app.jobs.flow_tree import CallOrFlow, Flow, FlowJobs, checked_tops, handles_of, has_ordered_flow
 from echomq.app.jobs.job_function import Bound, argument_text, call_text
 from echomq.app.payload.placeholders import TakesFrom
 from echomq.identity.errors import EchoMQError, InvalidInputError
@@ -124,8 +124,11 @@ def _waits_for_other_member(member: Flow[Any]) -> bool:
 
     When several jobs wait for the same child, only the first of them has it in `children`.
     """
-    sharing = [node for node in member.nodes() if shared_by(node)]
-    return bool(set(map(shared_by, sharing)) - {shared_by(node) for node in sharing if node.children})
+    sharing = [node for node in member.nodes() if node.internal_shared_child]
+    return bool(
+        {node.internal_shared_child for node in sharing}
+        - {node.internal_shared_child for node in sharing if node.children}
+    )
 
 
 def flow(parent: Bound[R], children: Iterable[CallOrFlow[Any]]) -> Flow[R]:
@@ -242,8 +245,10 @@ def _link_step(before: tuple[Flow[Any], ...], members: tuple[Flow[Any], ...]) ->
 
     Every job in `members` that has no children is made to wait for `before`.
     """
-    starting = [node for member in members for node in member.nodes() if not node.children and not shared_by(node)]
-    if not members or any(node._is_empty for node in starting):  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+    starting = [
+        node for member in members for node in member.nodes() if not node.children and not node.internal_shared_child
+    ]
+    if not members or any(node.internal_is_empty for node in starting):
         raise InvalidInputError(
             "an empty group or chord can only begin a chain, because it is unclear what would follow the step before "
             "it: leave it out when it is empty"
@@ -267,7 +272,7 @@ def _link_step(before: tuple[Flow[Any], ...], members: tuple[Flow[Any], ...]) ->
     def with_dependencies(node: Flow[Any]) -> Flow[Any]:
         if node.children:
             return replace(node, children=tuple(map(with_dependencies, node.children)))
-        return node if shared_by(node) else next(waiting)
+        return node if node.internal_shared_child else next(waiting)
 
     return tuple(with_dependencies(member if len(members) == 1 else _checked_child(member)) for member in members)
 

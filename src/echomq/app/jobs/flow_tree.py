@@ -62,7 +62,6 @@ class Flow(Generic[R_co]):
     _shares_child: int = 0
     """See `Planned.shares`."""
     _is_empty: bool = False
-    """Whether the job was given an empty list of children, so that its `results()` is an empty list."""
 
     def __repr__(self) -> str:
         return f"<flow of {self.parent.job.name} and {counted(len(list(self.nodes())) - 1, 'job')} before it>"
@@ -91,6 +90,16 @@ class Flow(Generic[R_co]):
         """The app that the jobs belong to."""
         return self.parent.job.mq
 
+    @property
+    def internal_shared_child(self) -> int:
+        """The number that identifies the child that this job shares with other parents, or 0 if there is none."""
+        return self._shares_child
+
+    @property
+    def internal_is_empty(self) -> bool:
+        """Whether the job was given an empty list of children, so that its `results()` is an empty list."""
+        return self._is_empty
+
     def nodes(self) -> Iterator[Flow[Any]]:
         """Yield this flow and all its descendants, parents first."""
         yield self
@@ -105,7 +114,7 @@ class Flow(Generic[R_co]):
                     f"{call_text(node.parent)} belongs to another EchoMQ than the others: jobs that are sent "
                     "together are of one; send it by itself"
                 )
-            if node.parent.takes and not (node.children or shared_by(node)):
+            if node.parent.takes and not (node.children or node.internal_shared_child):
                 place, takes = node.parent.takes[0]
                 raise InvalidInputError(
                     f"{argument_text(node.parent, place)} is {source_text(takes)}, and no job is before it: give it "
@@ -117,17 +126,12 @@ CallOrFlow: TypeAlias = Bound[R] | Flow[R]
 """A call such as `send.s(...)`, or a flow."""
 
 
-def shared_by(flow: Flow[Any]) -> int:
-    """Return the number that identifies the child that this job shares with other parents, or 0 if there is none."""
-    return flow._shares_child  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
-
-
 def planned(flow: Flow[Any]) -> Planned:
     """Convert a flow to the `Planned` form that all send paths accept."""
     call = flow.parent
     children = tuple(map(planned, flow.children)) if flow.children else ()
     job = new_send(call.job.name, call.queue, call.options, call.job.defaults.result_ttl_ms, children)
-    return Planned(job, call.encoded, flow.on_death, shared_by(flow))
+    return Planned(job, call.encoded, flow.on_death, flow.internal_shared_child)
 
 
 def has_ordered_flow(calls: Sequence[Flow[Any]]) -> bool:

@@ -119,8 +119,8 @@ class MiddlewareStack:
         if sender is not None:
             if inspect.iscoroutinefunction(sender):
                 raise InvalidInputError(f"before_enqueue of {layer!r:.200} must be plain, not a coroutine function")
-            if hasattr(type(layer), "_after_send"):
-                sender = Watcher(self._mq, sender, cast("Any", layer)._after_send)  # noqa: SLF001
+            if hasattr(type(layer), "internal_after_send"):
+                sender = Watcher(self._mq, sender, cast("Any", layer).internal_after_send)
             self.send_hooks.append(sender)
 
 

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final
 from weakref import WeakSet
 
-from echomq.app.jobs.job_context import JobContext, claim_of
+from echomq.app.jobs.job_context import JobContext
 from echomq.protocol.call import Call
 from echomq.protocol.errors import EchoMQError, StaleTokenError
 from echomq.protocol.verbs import output
@@ -47,7 +47,7 @@ class OutputWriter:
     def __init__(self, job: JobContext) -> None:
         self.items: list[bytes] = []
         self._job = job
-        self._mq, self._claimed = claim_of(job)
+        self._mq, self._claimed = job.internal_mq, job.internal_claimed
         self._keep_ms = _KEEP_MS
         self._written = output.Written(stored=0, was_pushed=False)
         self._connector: AsyncConnector | None = None

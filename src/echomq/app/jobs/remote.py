@@ -28,7 +28,7 @@ connection error doesn't rely on a stored result to detect that the job has alre
 class RemoteJob(JobFunction[P, R]):
     """A job of another program, typed by a stub under `@mq.remote(...)`. You send it like any `JobFunction`."""
 
-    _runs_elsewhere = True
+    internal_runs_elsewhere = True
 
     def __call__(self, /, *_args: NoReturn, **_kwargs: NoReturn) -> NoReturn:
         """Raise `InvalidInputError`: there is no code to call."""
@@ -38,7 +38,7 @@ class RemoteJob(JobFunction[P, R]):
 class UntypedRemoteJob(JobFunction[..., Any]):
     """What `mq.remote(...)` returns: a `JobFunction` that takes any JSON values, or a decorator for a stub."""
 
-    _runs_elsewhere = True
+    internal_runs_elsewhere = True
 
     def __init__(self, mq: Client, name: str, queue: str, add: Callable[[JobFunction[..., Any]], None]) -> None:
         super().__init__(mq, _any_call, JobOptions(name, queue, result_ttl_ms=_UNKNOWN_TTL_MS))
@@ -67,12 +67,10 @@ class UntypedRemoteJob(JobFunction[..., Any]):
         self._add(job)
         return job
 
-
-def set_lanes(job: UntypedRemoteJob, given: Mapping[str, Any]) -> None:
-    """Give a new remote job its `lane`, `lane_by`, `lane_limit`, `lane_rate` and `lane_ordered`."""
-    sends = with_lane_options(NO_OPTIONS.updated({"lane": given["lane"]}), given)
-    job.defaults = replace(job.defaults, sends=sends)
-    job._options = sends  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+    def internal_set_lanes(self, given: Mapping[str, Any]) -> None:
+        """Give a new remote job its `lane`, `lane_by`, `lane_limit`, `lane_rate` and `lane_ordered`."""
+        self._options = with_lane_options(NO_OPTIONS.updated({"lane": given["lane"]}), given)
+        self.defaults = replace(self.defaults, sends=self._options)
 
 
 def _any_call(*args: Any, **kwargs: Any) -> Any:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Final, Self
 
 from echomq.app.errors import SerializationError
-from echomq.app.jobs.job_context import JobContext, claim_of, current_job, run_of
+from echomq.app.jobs.job_context import JobContext, current_job
 from echomq.app.jobs.output_writer import OutputWriter
 from echomq.app.jobs.retry_snooze_discard import Discard
 from echomq.app.jobs.yielding_job import YieldingJob, yielding_job
@@ -29,7 +29,7 @@ def output_of(function: Callable[..., object]) -> Output:
         job = current_job()
     except InvalidInputError:
         return Output()
-    run, outer = run_of(job), yielding_job.get()
+    run, outer = job.internal_run, yielding_job.get()
     calls_itself = outer is not None and outer.run is run
     if getattr(run, "function", None) is not function or calls_itself:
         return Output()
@@ -65,8 +65,8 @@ class _RunOutput(Output):
     def __init__(self, job: JobContext, function: Callable[..., object]) -> None:
         super().__init__()
         self._job = job
-        self._yielding = YieldingJob(job.id, job.name, run_of(job))
-        self._mq = mq = claim_of(job)[0]
+        self._yielding = YieldingJob(job.id, job.name, job.internal_run)
+        self._mq = mq = job.internal_mq
         annotation = return_annotation(function)
         self._copier = MemoValue("the item", annotation, Codecs(None), mq.max_payload, loss_warnings_of(mq, job.name))
         self._encoder = MemoValue("the item", annotation, mq.codecs, mq.max_payload)

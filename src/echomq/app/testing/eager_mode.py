@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from types import TracebackType
 from typing import Any, Final, NoReturn, Self, TypeVar, cast
 
-from echomq.app.app import App, remotes_of
+from echomq.app.app import App
 from echomq.app.client.dead_holder_warning import warn_of_dead_holder
 from echomq.app.client.loop_thread import LoopThread
 from echomq.app.client.planned import Planned
@@ -42,7 +42,7 @@ from echomq.identity.minter import mint, wall_clock_ms
 from echomq.identity.times import instant, utc_datetime
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.composition import one
-from echomq.protocol.errors import StateError
+from echomq.protocol.errors import CHILD_FAILED, StateError
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import Admission, Claimed, State
 from echomq.protocol.validation import MAX_SPAN_MS, flag, payload_of
@@ -342,7 +342,8 @@ class Eager(Trial):
             add(*pair)
         for job, planned in in_order:
             if failed_child := job.failed_child():
-                job.ending = JobStatus(State.DEAD, error=f"child {failed_child.id} failed: {failed_child.ending.error}")
+                error = f"{CHILD_FAILED.format(failed_child.id)}{failed_child.ending.error}"
+                job.ending = JobStatus(State.DEAD, error=error)
                 yield from self._add_callbacks(self._on_dead_callback(job))
             elif all(child.ending.is_final for child in job.children):
                 job.payload = planned.job.options.with_expiry(job.payload, wall_clock_ms())
@@ -377,7 +378,7 @@ class Eager(Trial):
         return holder if time.monotonic() < until else None
 
     def _add(self, queue: str, payload: bytes, options: SendOptions, job_id: str | None = None) -> EagerJob:
-        if (name := encoding.name_in(payload, len(payload))) in remotes_of(self.mq) and name not in self.mq.names:
+        if (name := encoding.name_in(payload, len(payload))) in self.mq.internal_remotes and name not in self.mq.names:
             raise _no_server(f"the remote job {name!r}")
         job = EagerJob(job_id or options.id or mint(), queue, payload, options.lane and lane_id(options.lane))
         if options.own_id is not None:

@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol, TypeAlias
 
 import msgspec
 
-from echomq.app.app import App, remotes_of
+from echomq.app.app import App
 from echomq.app.client.send_options import KEYED_SENDS, SendOptions
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import EnvelopeError
@@ -131,7 +131,7 @@ def read_payload(mq: App, payload: bytes) -> tuple[str, tuple[Any, ...], dict[st
     except EnvelopeError:
         return "", (), {}, {}
     meta = dict(envelope.meta or {})
-    job = mq.names.get(envelope.job) or remotes_of(mq).get(envelope.job)
+    job = mq.names.get(envelope.job) or mq.internal_remotes.get(envelope.job)
     if job is None:
         return envelope.job, tuple(envelope.args), dict(envelope.kwargs), meta
     try:
@@ -265,7 +265,7 @@ class ExpectedJob:
         return [f"it is due {timedelta(milliseconds=abs(off_ms))} {'later' if off_ms > 0 else 'earlier'}"]
 
     def _by_name(self, name: str, args: tuple[object, ...], kwargs: Mapping[str, object]) -> dict[str, object]:
-        job = self._mq.names.get(name) or remotes_of(self._mq).get(name)
+        job = self._mq.names.get(name) or self._mq.internal_remotes.get(name)
         if job is not None:
             try:
                 return job.arguments.named(args, dict(kwargs))

@@ -143,7 +143,6 @@ class MethodsForTests(App):
         """
         from echomq.app.execution.django_connections import callers_connections, draining
         from echomq.app.testing.drain import DrainOptions
-        from echomq.app.testing.mode import drain_blocking
 
         try:
             asyncio.get_running_loop()
@@ -153,7 +152,7 @@ class MethodsForTests(App):
             raise InvalidInputError("drain_blocking would stop the event loop that it is called on: await mq.drain()")
         test = self._running_test("mq.drain()")
         with draining(callers_connections(), concurrency) as at_once:
-            return drain_blocking(test, DrainOptions(retries, schedules, raise_errors, at_once, timeout))
+            return test.internal_drain_blocking(DrainOptions(retries, schedules, raise_errors, at_once, timeout))
 
     def enqueued(self, what: JobSelector | None = None) -> list[Enqueued]:
         """In a test, return the waiting jobs in the order they were sent, optionally only those matching `what`.

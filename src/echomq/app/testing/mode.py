@@ -91,8 +91,7 @@ class Trial(ABC):
     ) -> None:
         await asyncio.to_thread(self._close)
 
-
-def drain_blocking(test: Trial, how: DrainOptions) -> Drained:
-    """Drain on the test's own loop, if it has one."""
-    loop = test._drain_loop  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (not for users)
-    return asyncio.run(test.drain(how)) if loop is None else loop.run(test.drain(how))
+    def internal_drain_blocking(self, how: DrainOptions) -> Drained:
+        """Drain on the test's own loop, if it has one."""
+        loop = self._drain_loop
+        return asyncio.run(self.drain(how)) if loop is None else loop.run(self.drain(how))

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from types import TracebackType
 from typing import Final, Self
 
-from echomq.app.app import App, remotes_of
+from echomq.app.app import App
 from echomq.app.client.backend import Backend
 from echomq.app.client.connections import Connections
 from echomq.app.client.send_options import KEYED_SENDS
@@ -103,7 +103,7 @@ class ServerTrial(Trial):
     async def drain(self, how: DrainOptions) -> Drained:
         """Run every job that is ready or due, and return what ran. See `EchoMQ.drain`."""
         load_imports(self.mq)
-        known = {name for trial in self._together for name in trial.mq.names} | remotes_of(self.mq).keys()
+        known = {name for trial in self._together for name in trial.mq.names} | self.mq.internal_remotes.keys()
         return await run_all(self.mq, self.queues, how, known - self.mq.names.keys())
 
     def __enter__(self) -> Self:

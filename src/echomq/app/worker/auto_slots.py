@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Sequence
 from statistics import median_low
 from time import monotonic, process_time
 from typing import Final
@@ -16,7 +15,7 @@ from typing import Final
 from echomq.app.execution.job_run import Run
 from echomq.app.worker.auto_concurrency import AutoConcurrency, Reading
 from echomq.runtime.active_jobs import ActiveJob
-from echomq.runtime.consumer.consumer import Consumer, has_backlog, make_resizable
+from echomq.runtime.consumer.consumer import Consumer
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Retry, Waiting, is_last_attempt
 from echomq.runtime.thread_pool import ThreadPool
@@ -64,24 +63,15 @@ class AutoSlots:
         self._consumers = consumers
         self._shared = shared
         self._threads = threads
-        parts = [make_resizable(consumer, threads, self._on_job_ended) for consumer in consumers]
+        parts = [consumer.internal_make_resizable(threads, self._on_job_ended) for consumer in consumers]
         self._queue_slots = [slots for slots, _ in parts]
         self._timed_out: set[TimedOutThreads] = {timed_out for _, timed_out in parts}
         self._timer_lateness = _TimerLateness()
         self._rule = AutoConcurrency(shared.slots, most, self._read())
         self._review_at = 0.0
 
-    @asynccontextmanager
-    async def running(self) -> AsyncGenerator[None, None]:
-        """Review the number of slots and end idle threads in the background, even while no job ends."""
-        task = asyncio.ensure_future(self._tick())
-        try:
-            yield
-        finally:
-            task.cancel()
-            await asyncio.wait([task], timeout=0.5)
-
-    async def _tick(self) -> None:
+    async def keep_reviewing(self) -> None:
+        """Review the number of slots and end idle threads until cancelled, even while no job ends."""
         while True:
             for _ in range(_TICKS_TO_END_THREADS):
                 await asyncio.sleep(_TICK_S)
@@ -109,7 +99,7 @@ class AutoSlots:
             processor_s=process_time(),
             running=len(starts),
             median_age_s=now - median_low(starts) if starts else 0.0,
-            has_backlog=any(map(has_backlog, self._consumers)),
+            has_backlog=any(consumer.internal_has_backlog for consumer in self._consumers),
             timer_lateness_s=self._timer_lateness.mean_s,
         )
 

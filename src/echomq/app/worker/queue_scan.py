@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
 from typing import Final
 
 from echomq.app.worker.missing_data import DataWatch
@@ -19,18 +17,8 @@ INTERVAL_MS = 10_000
 """The interval between steps of the scan for unindexed queues. All workers advance one shared scan."""
 
 
-@asynccontextmanager
-async def scanning_for_queues(factory: ConnectionFactory, data_watch: DataWatch) -> AsyncGenerator[None, None]:
-    """Keep the scan going in the background, and check before each step that the server still has its data."""
-    task = asyncio.ensure_future(_keep_scanning(factory, data_watch))
-    try:
-        yield
-    finally:
-        task.cancel()
-        await asyncio.wait([task], timeout=0.5)
-
-
-async def _keep_scanning(factory: ConnectionFactory, data_watch: DataWatch) -> None:
+async def scan_for_queues(factory: ConnectionFactory, data_watch: DataWatch) -> None:
+    """Keep the scan going until cancelled, and check before each step that the server still has its data."""
     while True:
         await asyncio.sleep(INTERVAL_MS / 1_000)  # don't scan at startup, or right after a failure
         try:

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import cached_property
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
-from echomq.app.app import aliases_of
+from echomq.app.app import App
 from echomq.app.errors import EnvelopeError
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.job_names import job_name
@@ -46,7 +46,7 @@ class Declaration:
         self.job, self.owner, self.is_separate = job, owner_of(job), formerly is False
         self.place = SchedulePlace(mq.full_queue_name(schedule.queue), schedule.name or job.name)
         self.formerly = SchedulePlace(mq.full_queue_name(formerly[0]), formerly[1]) if formerly else None
-        self._aliases = aliases_of(job)
+        self._aliases = cast("App", job.mq).internal_aliases(job)
         aliases = self._aliases if self.place.name == job.name else ()
         self.alias_places = [SchedulePlace(self.place.queue, alias) for alias in aliases]
         """The queue and name that the schedule would have under each former name of its job.

@@ -12,6 +12,7 @@ from contextlib import asynccontextmanager, suppress
 from itertools import cycle, islice
 from typing import Final, TypeVar
 
+from echomq.app.worker.background_task import in_background
 from echomq.app.worker.schedule_sync import Finding, ScheduleSync
 from echomq.identity.text import counted
 from echomq.protocol import queue_index
@@ -58,12 +59,8 @@ async def syncing(sync: ScheduleSync, beats: Sequence[Call[int]] = ()) -> AsyncG
             await watch.connect()
             await watch.run_each(map(one, beats))
         await watch.round()
-        task = asyncio.create_task(watch.keep_in_sync())
-        try:
+        async with in_background(watch.keep_in_sync, wait_s=None):
             yield
-        finally:
-            task.cancel()
-            await asyncio.wait([task])
     finally:
         await watch.close()
 

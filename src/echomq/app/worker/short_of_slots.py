@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import AsyncGenerator, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from time import monotonic
@@ -30,21 +30,11 @@ _MAX_FACTOR: Final = 5
 _MAX_QUEUES_ASKED: Final = 5
 
 
-@asynccontextmanager
-async def watching_slots(full: Callable[[], Consumers], concurrency: int) -> AsyncGenerator[None, None]:
-    """Check in the background whether the worker's concurrency is too low, and warn if so.
+async def watch_slots(full: Callable[[], Consumers], concurrency: int) -> None:
+    """Keep checking whether the worker's concurrency is too low, and warn if so.
 
     `full()` returns the consumers that would claim a job if the worker had another slot.
     """
-    task = asyncio.ensure_future(_watch(full, concurrency))
-    try:
-        yield
-    finally:
-        task.cancel()
-        await asyncio.wait([task], timeout=0.5)
-
-
-async def _watch(full: Callable[[], Consumers], concurrency: int) -> None:
     while True:
         await asyncio.sleep(PATIENCE_S / _CHECKS)
         if not full():

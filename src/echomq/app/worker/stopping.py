@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 from typing import Final
 
 from echomq.app.execution.host import Host
-from echomq.runtime.consumer.consumer import Consumer, begin_stop
+from echomq.runtime.consumer.consumer import Consumer
 from echomq.runtime.consumer.stop_notice import StopNotice
 
 _FOREVER_MS: Final = 10 * 365 * 86_400_000
@@ -113,7 +113,7 @@ class Stopping:
     def stop_claiming(self) -> None:
         """Stop the consumers from claiming now. `shut_down` starts the grace period several loop iterations later."""
         for consumer in self._consumers:
-            begin_stop(consumer, _FOREVER_MS)
+            consumer.internal_begin_stop(_FOREVER_MS)
         self._stop_tasks = self._stop_consumers(_FOREVER_MS)
 
     async def shut_down(self, *, is_worn: bool) -> None:

@@ -33,7 +33,7 @@ from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, 
 from echomq.app.worker.own_process import MARGIN_S, leave_pid_1
 from echomq.app.worker.reload import watch
 from echomq.app.worker.signals import ignore_stop_signals, supervisor_signals
-from echomq.app.worker.worker import GRACE, Worker, WorkerOptionsDict, limit_grace, set_number
+from echomq.app.worker.worker import GRACE, Worker, WorkerOptionsDict
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.identity.text import counted
 from echomq.protocol.backoff import Exponential, delay_ms
@@ -426,7 +426,7 @@ def run_supervised(
     try:
         worker = Worker(address.load(), address=address, **options)
         worker.supervised = True
-        set_number(worker, number, is_first=is_first)
+        worker.internal_set_number(number, is_first=is_first)
         worker.tell = link.send
         listener.worker = worker
         worker.run()
@@ -454,7 +454,7 @@ class _SupervisorListener(threading.Thread):
             except LinkClosedError:
                 break
             if grace_s and self.worker is not None:
-                limit_grace(self.worker, *grace_s)
+                self.worker.internal_limit_grace(*grace_s)
             self._stop_worker(at_once=kind == "now")
         self._stop_worker(at_once=False)
         threading.Event().wait(self._grace_s + MARGIN_S)

@@ -270,10 +270,9 @@ def _load(target: str, url: str | None, wire: str | None, imports: list[str] | N
 
 
 def _job_named(mq: App, name: str) -> JobFunction[..., Any]:
-    from echomq.app.app import remotes_of
     from echomq.app.did_you_mean import nearest
 
-    jobs = {**remotes_of(mq), **mq.jobs}
+    jobs = {**mq.internal_remotes, **mq.jobs}
     names = {**jobs, **mq.names}
     fitting = [name] if name in names else [full_name for full_name in jobs if full_name.endswith(f".{name}")]
     if len(fitting) > 1:

@@ -173,7 +173,7 @@ def worker(
     from echomq.app.worker.own_process import leave_pid_1
     from echomq.app.worker.preload import preloaded
     from echomq.app.worker.recycling import Restart
-    from echomq.app.worker.worker import Worker, WorkerOptionsDict, run_standalone
+    from echomq.app.worker.worker import Worker, WorkerOptionsDict
     from echomq.cli.log_format import configure
 
     resume_collector()
@@ -222,7 +222,8 @@ def worker(
             restart = Restart()
             with preloaded(address) if preload else nullcontext() as mq:
                 os.environ[PROCESS_VARIABLE] = "0"
-                run_standalone(Worker(address.load() if mq is None else mq, address=address, **options), restart)
+                standalone = Worker(address.load() if mq is None else mq, address=address, **options)
+                standalone.internal_run_standalone(restart)
     except EchoMQError as error:
         if log_format is not Format.JSON:
             raise

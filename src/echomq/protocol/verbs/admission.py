@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
 from types import MappingProxyType
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -182,13 +182,8 @@ def holder_of(queue: str, own_id: str) -> Call[str | None]:
     return Call("own id", names, (), lambda reply: None if reply is None else as_text(reply), _FIND, subject=own_id)
 
 
-def packed_options(**options: Any) -> bytes:
-    """Return the result of `options_of`, encoded as JSON for `admit_many`."""
-    return msgspec.json.encode(options_of(**options))
-
-
 def with_key(packed: bytes, dedup: Dedup) -> bytes:
-    """Append a deduplication key to the result of `packed_options`, without validation. `replace` is not supported."""
+    """Append a deduplication key to a job's packed options, without validation. `replace` is not supported."""
     if dedup.window_ms is not None:
         packed = msgspec.json.encode(msgspec.json.decode(packed) | {"dedup_ms": str(dedup.window_ms)})
     return b"%b\n%b" % (packed, dedup.key.encode())
@@ -197,7 +192,7 @@ def with_key(packed: bytes, dedup: Dedup) -> bytes:
 def admit_many(
     queue: str, ids: Sequence[str], payloads: Sequence[bytes], options: Sequence[bytes]
 ) -> Call[tuple[Admission | Admitted | ServerError, ...]]:
-    """Enqueue up to 1,000 jobs, each with its `packed_options`. A job's refusal is returned, not raised.
+    """Enqueue up to 1,000 jobs, each with its `options_of` as JSON. A job's refusal is returned, not raised.
 
     A job whose deduplication key is in use gets an `Admitted` with the id of the key's holder.
 

@@ -173,7 +173,7 @@ def link_to(parent: str, parent_queue: str | None, on_death: OnDeath) -> dict[st
 
 
 def of_child(packed: bytes, parent: str, parent_queue: str | None, on_death: OnDeath) -> bytes:
-    """Add the options from `link_to` to a job's `packed_options`."""
+    """Add the options from `link_to` to a job's packed options."""
     return msgspec.json.encode(msgspec.json.decode(packed) | link_to(parent, parent_queue, on_death))
 
 

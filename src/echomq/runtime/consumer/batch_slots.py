@@ -10,8 +10,8 @@ from collections.abc import Callable
 from typing import Protocol, cast
 
 from echomq.runtime.consumer.reserved_slots import LongJobs
-from echomq.runtime.consumer.shared_concurrency import SharedConcurrency, Sharer, jobs_left
-from echomq.runtime.timed_out_threads import TimedOutThreads, count_in
+from echomq.runtime.consumer.shared_concurrency import SharedConcurrency, Sharer
+from echomq.runtime.timed_out_threads import TimedOutThreads
 
 
 class _Member(Sharer, Protocol):
@@ -50,12 +50,11 @@ class BatchSlots(SharedConcurrency):
         self.lane_weight = lane_weight
         """How many jobs a lane without a weight gets per turn."""
         self.worker = worker
-        self._timed_out = timed_out
+        self.internal_timed_out = timed_out
         self._proxy: Sharer
-        count_in(self, timed_out)
 
     def join(self, member: Sharer, weight: int = 1, long_jobs: LongJobs | None = None) -> None:  # noqa: ARG002
-        self._proxy = _StrictOrderProxy(cast("_Member", member), self._timed_out)
+        self._proxy = _StrictOrderProxy(cast("_Member", member), self.internal_timed_out)
         if self._strict:
             self.worker.join(self._proxy, weight)
 
@@ -63,9 +62,9 @@ class BatchSlots(SharedConcurrency):
         self.worker.leave(self._proxy)
 
     def room(self, member: Sharer) -> int:  # noqa: ARG002
-        if self._timed_out.hold_every_slot or (self._strict and not self.worker.room(self._proxy)):
+        if self.internal_timed_out.hold_every_slot or (self._strict and not self.worker.room(self._proxy)):
             return 0
-        return jobs_left(self.worker, self.slots)
+        return self.worker.internal_jobs_left(self.slots)
 
     def asked(self, member: Sharer, jobs: int) -> None:  # noqa: ARG002
         self.worker.asked(self._proxy, jobs)
