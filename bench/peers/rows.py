@@ -133,8 +133,8 @@ WAITING = {
         partial(measures.service, places=30, wait_ms=50),
         {"ours": 2_400, "blitzq": 2_400},
         (
-            Line("a service with 30 places, EchoMQ with `auto`: capacity used", "capacity", " %"),
-            Line("jobs at once for that", "at_once", more=False),
+            Line("a service that takes 30 calls at once, EchoMQ with `auto`: its capacity used", "capacity", " %"),
+            Line("the same: jobs running at once (fewer is better)", "at_once", more=False),
         ),
     ),
 }
