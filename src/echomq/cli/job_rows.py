@@ -64,7 +64,7 @@ def _cells(job: JobView, info: JobInfo) -> dict[str, str]:
         ">failures": f"{job.failures:,}",
         ">stalled": f"{job.stalled:,}",
         "lane": info.lane or "-",
-        "why it waits": short_why(job, info.why) or "-",
+        "why it waits": short_why(job, info.internal_explanation).with_utc or "-",
         "last error": info.cause or "-",
         "payload": payload_text(job.payload, job.payload_bytes),
     }

@@ -76,7 +76,8 @@ def listing(visit: Visit, query: JobFilter) -> Listing:
                 found = yield from search.take(ROWS - len(rows), _STEP)
                 for info, job in zip((yield from described(found)), found, strict=True):
                     values = Field(job.payload_bytes, job.payload[:LONG]), Field(job.result_bytes, job.result[:LONG])
-                    rows.append(Row(info, *values, state_word(job), short_why(job, info.why)))
+                    why = short_why(job, info.internal_explanation).without_utc
+                    rows.append(Row(info, *values, state_word(job), why or ""))
                 progress.so_far = Listing(tuple(rows), None, search.looked_at)
         finally:
             readings.under_way.pop(key, None)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from hashlib import blake2s
 from typing import Final, TypeVar
@@ -21,7 +21,7 @@ T = TypeVar("T")
 ROWS: Final = 50
 
 _PART_OF_A_NAME: Final = re.compile(r"(?<=[._:/])(?=[^\W\d_])")
-_JOB_ID: Final = re.compile(r"(?<=[Jj]ob )(JOB[0-9A-Za-z]{11})\b")
+_JOB_ID: Final = re.compile(r"\b(JOB[0-9A-Za-z]{11})\b")
 
 
 def digest(*values: object) -> str:
@@ -58,10 +58,10 @@ def job_link(visit: Visit, job: JobInfo) -> Html:
     return link(visit.url("job", queue=job.queue, id=job.id), short(job.name or job.id))
 
 
-def with_job_links(visit: Visit, queue: str, text: str) -> Html:
-    """Turn the job ids in a sentence into links to those jobs in `queue`."""
-    parts = enumerate(_JOB_ID.split(text))
-    return join(link(visit.url("job", queue=queue, id=part), part) if index % 2 else part for index, part in parts)
+def with_job_links(visit: Visit, queue: str, text: str, ids: Container[str]) -> Html:
+    """Turn each of `ids` that occurs in `text` into a link to that job in `queue`."""
+    parts = _JOB_ID.split(text)
+    return join(link(visit.url("job", queue=queue, id=part), part) if part in ids else part for part in parts)
 
 
 def number(count: int, url: str = "") -> Html:

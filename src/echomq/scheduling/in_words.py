@@ -23,12 +23,19 @@ _MAX_LISTED: Final = 6
 
 def span_words(span_ms: int) -> str:
     """Format a duration in the largest unit that divides it evenly: `90 minutes`."""
-    unit = next(unit for unit, size in _UNITS.items() if span_ms % size == 0)
-    return counted(span_ms // _UNITS[unit], unit)
+    return counted(*_in_largest_unit(span_ms))
 
 
 def period_words(every_ms: int) -> str:
-    return f"every {span_words(every_ms).removeprefix('1 ')}"
+    return _every(*_in_largest_unit(every_ms))
+
+
+def _in_largest_unit(span_ms: int) -> tuple[int, str]:
+    return next((span_ms // size, unit) for unit, size in _UNITS.items() if span_ms % size == 0)
+
+
+def _every(count: int, unit: str) -> str:
+    return f"every {unit if count == 1 else counted(count, unit)}"
 
 
 def line_words(stored: str) -> str:
@@ -78,8 +85,7 @@ def _day_words(value: object) -> str:
 
 def _rule_words(rule: RecurrenceRule) -> str:
     unit = "day" if rule.frequency == "DAILY" else rule.frequency.lower().removesuffix("ly")
-    every = f"every {counted(rule.interval, unit).removeprefix('1 ')}"
-    words = " ".join([every, *_rule_day_words(rule.days), *_rule_time_words(rule.times)])
+    words = " ".join([_every(rule.interval, unit), *_rule_day_words(rule.days), *_rule_time_words(rule.times)])
     if rule.positions:
         words += f", only the {_listed(map(_nth, rule.positions))} of these in each {unit}"
     if rule.start:

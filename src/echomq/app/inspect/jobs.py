@@ -12,6 +12,7 @@ from echomq.app.errors import EnvelopeError, ResultError
 from echomq.app.inspect.job_names import names_of
 from echomq.app.inspect.overview import envelope_of, job_name
 from echomq.app.inspect.queue_names import EVERY_QUEUE, Scope
+from echomq.app.inspect.reasons import Explained, Explanation
 from echomq.app.inspect.search import Query, Search
 from echomq.app.inspect.server_memory import is_full
 from echomq.app.inspect.timeline import SpanInfo, timeline
@@ -69,7 +70,7 @@ class StepInfo:
 
 
 @dataclass(frozen=True, slots=True)
-class JobInfo:
+class JobInfo(Explained):
     """A snapshot of a job. Datetimes are in UTC, and None means unknown or not applicable.
 
     A completed job leaves only its result, unless it has `keep_info`.
@@ -211,6 +212,7 @@ def info_of_details(
     if not seen.row:
         return JobInfo(job.id, job.queue, job.state)
     info = _info(job, (yield from _read_context(job.queue, [job], scope)))
+    why = info.internal_explanation
     entries = (yield from recorded(seen)) if entries is None else entries
     failed = tuple(map(_attempt_info, seen.attempts))
     # Name the step that failed only if the job's error comes from its last attempt. It doesn't if the job has since
@@ -218,7 +220,7 @@ def info_of_details(
     if failed and failed[-1].step and (job.last_error or "").lstrip().startswith(first_line(failed[-1].error)):
         info = replace(info, cause=f"failed in step {failed[-1].step}: {info.cause}")
     steps = tuple(StepInfo(entry.name, entry.kind, instant(entry.at_ms)) for entry in entries)
-    return replace(info, failed_attempts=failed, steps=steps, timeline=timeline(seen, entries))
+    return replace(info, failed_attempts=failed, steps=steps, timeline=timeline(seen, entries)).internal_attach(why)
 
 
 def info_of_row(job: JobView) -> JobInfo:
@@ -254,6 +256,7 @@ def _info(job: JobView, context: _RelatedData) -> JobInfo:
     call = envelope if envelope is not None and envelope.codec is None else None
     child_name = next(map(context.child_names.get, failed_children(job.last_error)[-1:]), None)
     holders = (worker.name for worker in context.workers if job.state is State.ACTIVE and job.id in worker.ids)
+    why = Explanation() if seen is None else why_job(job, seen, lane, context.workers, server_full=context.server_full)
     return JobInfo(
         id=job.id,
         queue=job.queue,
@@ -270,7 +273,7 @@ def _info(job: JobView, context: _RelatedData) -> JobInfo:
         worker=job.worker or next(holders, None),
         progress=job.progress,
         error=job.last_error,
-        why=None if seen is None else why_job(job, seen, lane, context.workers, server_full=context.server_full),
+        why=why.with_utc,
         attempts=job.attempts,
         failures=job.failures,
         stalled=job.stalled,
@@ -282,4 +285,4 @@ def _info(job: JobView, context: _RelatedData) -> JobInfo:
         waits_for=job.waits,
         slot=instant(job.slot_ms),
         cause=first_line(cause_first(job.last_error, child_name)) if job.last_error else None,
-    )
+    ).internal_attach(why)

@@ -81,7 +81,7 @@ def lanes(queue: str, ids: Sequence[str] | None = None) -> Plan[list[LaneInfo]]:
 
 
 def _info(queue: str, lane: LaneView, now_ms: int) -> LaneInfo:
-    due_ms = lane.oldest_due_ms
+    due_ms, reason = lane.oldest_due_ms, why_lane(lane)
     return LaneInfo(
         queue=queue,
         name=lane.name,
@@ -94,7 +94,7 @@ def _info(queue: str, lane: LaneView, now_ms: int) -> LaneInfo:
         limit=lane.limit,
         weight=lane.weight,
         paused=lane.paused or lane.opens_after_pause,
-        why=why_lane(lane),
+        why=reason.with_utc if reason else None,
         rate=lane.rate and written_rate(*lane.rate),
         opens=None if lane.paused else instant(lane.opens_ms),
         limit_from=lane.limit_from,

@@ -10,6 +10,7 @@ from typing import Final
 
 from echomq.app.inspect.health import QueueProblem, problems
 from echomq.app.inspect.overview import MANY_LANES, HoldReason, QueueOverview, job_name, overview
+from echomq.app.inspect.reasons import Explained
 from echomq.app.inspect.server_memory import is_full, on_full_servers
 from echomq.app.inspect.why import load_problem, unknown_names, why_queue
 from echomq.app.inspect.workers import WorkerInfo, workers_of
@@ -35,7 +36,7 @@ The oldest job that is in a lane is checked too.
 
 
 @dataclass(frozen=True, slots=True)
-class QueueInfo:
+class QueueInfo(Explained):
     """A snapshot of a queue. A limit that is not set is None."""
 
     name: str
@@ -188,7 +189,7 @@ def explained(summary: QueueOverview) -> Plan[QueueInfo]:
         backlogs = (lanes for lanes in summary.in_lanes if lanes.why in (None, HoldReason.LANE_ORDER))
         if heads := [lanes.oldest for lanes in backlogs if lanes.oldest]:
             next_jobs += yield job_view.jobs(summary.queue, heads)
-    names = [job_name(job) for job in next_jobs]
+    names, why = [job_name(job) for job in next_jobs], why_queue(summary, next_jobs, workers)
     return QueueInfo(
         name=summary.queue,
         pending=summary.pending,
@@ -220,8 +221,8 @@ def explained(summary: QueueOverview) -> Plan[QueueInfo]:
         awaiting_children=seen.awaiting_children,
         completed_kept=seen.completed_kept,
         keep_completed=limits.keep_completed,
-        why=why_queue(summary, next_jobs, workers),
+        why=why.with_utc,
         problems=problems(
             summary, unknown_names=bool(unknown_names(names, workers)), not_loaded=bool(load_problem(names, workers))
         ),
-    )
+    ).internal_attach(why)

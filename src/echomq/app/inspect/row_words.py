@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Protocol
 
+from echomq.app.inspect.reasons import Explanation, Reason
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_view import JobView
 
@@ -41,14 +42,16 @@ def hours_wait_words(hours: str) -> str:
     return f"it is outside its hours ({hours})"
 
 
-def short_why(job: JobView, why: str | None) -> str:
+def short_why(job: JobView, why: Explanation) -> Explanation:
     """Return the reasons in `why` without the job's due time.
 
-    If the job is not due yet, the first reason contains that time, so it is shortened or dropped.
+    If the job is not due yet, the reason with that time is dropped, or reduced to the job's wait or hours.
     """
-    is_ahead = job.state in (State.SCHEDULED, State.PENDING) and (job.at_ms or 0) > job.now_ms
-    if not is_ahead or (job.behind and not job.waits):
-        return why or ""
-    first = [wait_words(job.waits)] if job.waits else [hours_wait_words(job.hours)] if job.hours else []
-    others = (why or "").split("; ")[1 + "".join(first).count("; ") :]
-    return "; ".join(first + others)
+    if job.state not in (State.SCHEDULED, State.PENDING) or (job.at_ms or 0) <= job.now_ms:
+        return why
+    reasons = [reason for reason in why.reasons if not reason.is_due_time]
+    if job.waits:
+        reasons.insert(0, Reason(wait_words(job.waits)))
+    elif job.hours and not job.behind:
+        reasons.insert(0, Reason(hours_wait_words(job.hours)))
+    return Explanation(tuple(reasons))

@@ -23,7 +23,7 @@ def last_runs(queue: str, ids: Iterable[str | None]) -> Plan[list[JobInfo]]:
 
 def _run(queue: str, job_id: str) -> Plan[JobInfo]:
     info = yield from info_of_details((yield details(queue, job_id, logs=1, children=1)))
-    return replace(info, enqueued=instant(minted_ms(job_id)))
+    return replace(info, enqueued=instant(minted_ms(job_id))).internal_attach(info.internal_explanation)
 
 
 def died_or_retrying(queue: str, job_id: str) -> Plan[tuple[bool, bool]]:

@@ -123,13 +123,13 @@ def blocked_notes(visit: Visit, queues: Sequence[QueueInfo], most: int = 3) -> l
     """Return the alerts for blocked schedules, and for blocked lanes that `trouble_note` does not already mention."""
     notes: list[Html] = []
     for queue in queues:
-        name = short(queue.name)
+        name, blocking_jobs = short(queue.name), queue.internal_explanation.blocking_jobs
         if queue.behind_retries and not queue.trouble:
             waiting = f"{counted(queue.behind_retries, 'job waits', 'jobs wait')} behind a retry."
             lanes = link(visit.url("lanes", queue=queue.name), "See the lanes")
             notes.append(page_parts.note(f"An ordered lane is blocked in {name}.", waiting, lanes, bad=False))
         for text in queue.blocked_schedules:
-            cause = page_parts.with_job_links(visit, queue.name, page_parts.sentence(text))
+            cause = page_parts.with_job_links(visit, queue.name, page_parts.sentence(text), blocking_jobs)
             notes.append(page_parts.note(f"A schedule is blocked in {name}.", cause, bad=False))
     if len(notes) > most:
         more = counted(len(notes) - most, "more schedule or lane is", "more schedules or lanes are")

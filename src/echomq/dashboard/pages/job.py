@@ -10,7 +10,6 @@ from echomq.app.inspect.flow_picture import flow_picture, may_be_in_a_flow
 from echomq.app.inspect.jobs import JobInfo, info_of_details
 from echomq.app.inspect.queue_names import Scope
 from echomq.app.inspect.row_words import state_word
-from echomq.app.inspect.why import without_utc
 from echomq.app.payload.return_values import generator_in
 from echomq.dashboard import edit_and_resend, flow_drawing, page_parts, timeline_drawing
 from echomq.dashboard.arguments import arguments, as_text, masked, result, yielded
@@ -95,8 +94,11 @@ def _verdict(visit: Visit, job: JobInfo) -> Html:
         tried = f" after {counted(job.attempt, 'attempt')}" if job.attempt else ""
         when = page_parts.relative(visit, job.finished)
         return html('<span class="soft">{}{}:</span> {}', when, tried, _cause(visit, job))
-    if why := without_utc(job.why):
-        reasons = page_parts.with_job_links(visit, job.queue, page_parts.sentence(cut(why, 600)))
+    explanation = job.internal_explanation
+    if why := explanation.without_utc:
+        reasons = page_parts.with_job_links(
+            visit, job.queue, page_parts.sentence(cut(why, 600)), explanation.blocking_jobs
+        )
         waits = html('<span class="soft">·</span> {}', reasons)
         failed = html('<br><span class="bad">Attempt {}: {}</span>', job.attempt, _cause(visit, job))
         return waits + failed if state_word(job) == "retrying" else waits

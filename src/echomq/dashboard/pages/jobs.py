@@ -9,7 +9,6 @@ from typing import Final
 from echomq.app.inspect.completed import HOW_TO_KEEP, NONE_KEPT
 from echomq.app.inspect.trouble import count_text
 from echomq.app.inspect.waits import KINDS
-from echomq.app.inspect.why import without_utc
 from echomq.dashboard import job_leads, page_parts, shared_reads
 from echomq.dashboard.arguments import arguments, result
 from echomq.dashboard.job_filter import FIELDS, JobFilter, job_filter, time_fields
@@ -168,7 +167,7 @@ def _row(visit: Visit, row: Row) -> list[object]:
         value = cut(result(visit, row.result), 120)
         reasons = below(" ".join(filter(None, [f"returned {value}" if value else "ran", took, where])))
     else:
-        remarks = [cut(job.cause or ""), cut(without_utc(row.why) or "")] if job.error or row.why else [where]
+        remarks = [cut(job.cause or ""), cut(row.why)] if job.error or row.why else [where]
         reasons = (
             html('<small class="typed">{}</small>', join(filter(None, remarks), " · ")) if any(remarks) else Html()
         )

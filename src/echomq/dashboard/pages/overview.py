@@ -9,7 +9,7 @@ from echomq.app.inspect.health import QueueProblem
 from echomq.app.inspect.history import HistoryPoint
 from echomq.app.inspect.queues import QueueInfo
 from echomq.app.inspect.server_memory import any_is_full
-from echomq.app.inspect.why import WORKERS_STUCK, without_utc
+from echomq.app.inspect.why import WORKERS_STUCK
 from echomq.dashboard import charts, page_parts, run_history, shared_reads
 from echomq.dashboard.arguments import job_with_arguments
 from echomq.dashboard.markup import Html, html, join
@@ -137,7 +137,7 @@ def _stuck_note(visit: Visit, queue: QueueInfo) -> Html:
         return page_parts.note(f"No job can start in {short(queue.name)}.", restart, show if queue.pending else None)
     jobs = counted(queue.pending, "job") if queue.pending and not queue.workers else "some jobs"
     age = f" The oldest has waited for {page_parts.duration(queue.oldest_age)}." if queue.oldest_age else ""
-    why = (without_utc(queue.why) if queue.workers else None) or "no live worker serves this queue"
+    why = (queue.internal_explanation.without_utc if queue.workers else None) or "no live worker serves this queue"
     return page_parts.note(
         f"Nobody will take {jobs} in {short(queue.name)}.", page_parts.sentence(cut(why)) + age, show
     )
@@ -151,7 +151,7 @@ def _row(visit: Visit, queue: QueueInfo, hour: _Hour | None) -> list[object]:
     return [
         page_parts.queue_link(visit, queue.name)
         + below("jobs are failing" if queue.trouble else None, "bad trouble")
-        + below(without_utc(queue.why) if tone or queue.pending else None, tone),
+        + below(queue.internal_explanation.without_utc if tone or queue.pending else None, tone),
         html("about " if queue.lanes_estimated else "") + jobs(queue.pending, "pending"),
         jobs(queue.active, "active"),
         jobs(queue.scheduled, "scheduled"),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from echomq.app.inspect.queues import QueueInfo, queue_infos
-from echomq.app.inspect.why import without_utc
 from echomq.dashboard import page_parts, queue_settings, run_history
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
@@ -52,7 +51,7 @@ def _verdict(queue: QueueInfo) -> Html:
         state = dot("late", "paused" if queue.paused else "held back")
     else:
         state = dot("active", "working") if queue.active or queue.pending else dot("idle")
-    why = without_utc(queue.why)
+    why = queue.internal_explanation.without_utc
     return html('{} <span class="soft">·</span> {}', state, page_parts.sentence(cut(why, 600))) if why else state
 
 

@@ -8,7 +8,6 @@ from typing import Final, NamedTuple
 
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.schedule_runs import last_runs
-from echomq.app.inspect.why import without_utc
 from echomq.app.schedules.schedule_handle import ScheduleInfo, preview, schedule_info
 from echomq.dashboard import backfill_form, backfill_progress, page_parts, run_history
 from echomq.dashboard.arguments import arguments
@@ -108,7 +107,11 @@ def _recent_runs(visit: Visit, found: _Details) -> Html:
         remark = run.cause if run.state is not State.COMPLETED else None
         when = link(visit.url("job", queue=run.queue, id=run.id), moment(run.enqueued))
         state = "retrying" if found.info.last_retrying and run.id == found.info.last_id else run.state.value
-        return [when + below(remark or without_utc(run.why)), took, dot(state) + page_parts.progress(run)]
+        return [
+            when + below(remark or run.internal_explanation.without_utc),
+            took,
+            dot(state) + page_parts.progress(run),
+        ]
 
     rows = {run.id: row(run) for run in found.last}
     columns = {"Sent": "name", "Ran for": "n m", "State": "n"}
