@@ -146,9 +146,9 @@ def test_failures_page_shows_the_newest_failures_until_all_are_read(
     burst(mq)
     go_on, site = Event(), Site(mq)
 
-    def slow_failures(queues: Any, times: Any, scan: int, error: Any) -> Any:
+    def slow_failures(queues: Any, times: Any, scan: int, *more: Any) -> Any:
         assert scan == 1 or go_on.wait(60)
-        return failures(queues, times, scan, error)
+        return failures(queues, times, scan, *more)
 
     for name, value in (
         ("shared_reads._FIRST_SCAN", 1),
@@ -157,7 +157,7 @@ def test_failures_page_shows_the_newest_failures_until_all_are_read(
     ):
         monkeypatch.setattr(f"echomq.dashboard.{name}", value)
     try:
-        assert "So far only the newest 1 of each queue" in get(site, "failures")
+        assert "So far, this covers the newest 1 dead jobs per queue" in get(site, "failures")
     finally:
         go_on.set()
     wait_until(lambda: "3 dead jobs and 0 being retried, in 1 group by name and error.<" in get(site, "failures"))

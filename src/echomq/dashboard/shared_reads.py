@@ -15,11 +15,12 @@ from echomq.app.schedules.schedule_handle import ListedSchedule, listed_schedule
 from echomq.dashboard.page_context import Visit
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import of_readable
+from echomq.protocol.views import failing_jobs
 
 SCAN: Final = 2_000
 """The maximum number of jobs per queue that a page reads for a summary."""
 _FIRST_SCAN: Final = 50
-"""The number of jobs per queue to read first, so that the page has something to show quickly."""
+"""The number of dead jobs per queue to read first, so that the page has something to show quickly."""
 _QUEUES_PER_BATCH: Final = 100
 """How many queues to read per batch. Reading the details of thousands at once would delay other pages."""
 
@@ -65,7 +66,8 @@ def failed(visit: Visit, times: TimeRange, error: str | None = None) -> Failed:
     key = (visit.queue, times, error)
 
     def read(scan: int) -> Plan[Failed]:
-        groups, unfinished = yield from failures(names, times, scan, error)
+        # Even the first read covers every retrying job that a queue counts, so that the two numbers agree.
+        groups, unfinished = yield from failures(names, times, scan, error, failing_jobs.MOST)
         return Failed(groups, scan if unfinished or any(group.at_least for group in groups) else None)
 
     first = visit.read(("first failures", *key), lambda: read(min(_FIRST_SCAN, SCAN)))

@@ -126,6 +126,15 @@ def test_retrying_count_over_the_tracking_limit_is_shown_as_200_plus(mq):
     assert "Made 205 jobs due now" in show(mq, "failures").press("Run now").press("Run 205 jobs now").text
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("count", "shown"), [(120, "120"), (205, "200+")])
+def test_failure_group_and_queue_agree_on_the_retrying_count_during_the_full_scan(mq, monkeypatch, count, shown):
+    monkeypatch.setattr("echomq.dashboard.page_context.Visit.read_in_a_moment", lambda *_: None)
+    retrying(mq, count)
+    for path in ("", "failures"):
+        assert set(re.findall(r"([\d+]+) retrying", show(mq, path).text)) == {shown}
+
+
 def test_run_now_promotes_only_the_retrying_jobs_of_one_failure_group(mq):
     retrying(mq, 3)
     retrying(mq, 1, "KeyError: to")

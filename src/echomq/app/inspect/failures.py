@@ -51,17 +51,18 @@ class FailureInfo:
 
 
 def failures(
-    queues: Sequence[str], times: TimeRange, scan: int = SCAN, error: str | None = None
+    queues: Sequence[str], times: TimeRange, scan: int = SCAN, error: str | None = None, min_retrying_scan: int = 0
 ) -> Plan[tuple[list[FailureInfo], list[str]]]:
     """Group failed jobs by name and error.
 
     Return the groups, largest first, and the queues that have more than `scan` jobs to examine.
 
     `times` selects dead jobs by their time of death. A retrying job has not ended, so it is included if it was sent
-    before the end of `times`.
+    before the end of `times`. The scan of retrying jobs is extended to `min_retrying_scan` if `scan` is smaller.
     """
     found: list[FailureInfo] = []
     unfinished: list[str] = []
+    retrying_scan = max(scan, min_retrying_scan)
     places = ("dead", "failing", "scheduled", "pending", "lane")
     answers = yield from together(or_refusal(one(job_walk.may_have_jobs(queue, *places))) for queue in queues)
     affected = [queue for queue, answer in zip(queues, answers, strict=True) if answer]
@@ -74,8 +75,8 @@ def failures(
         retrying = Search([queue], Query(("failing",), error=error, times=TimeRange(until=times.until)))
         dead = Search([queue], Query(("dead",), error=error, times=times, reverse=True))
         # If the queue tracks all of its retrying jobs, stop after those, which the search reads first.
-        tracks_all = not summary.failing.at_least and summary.failing.jobs <= scan
-        read = yield from retrying.take(scan=summary.failing.jobs if tracks_all else scan)
+        tracks_all = not summary.failing.at_least and summary.failing.jobs <= retrying_scan
+        read = yield from retrying.take(scan=summary.failing.jobs if tracks_all else retrying_scan)
         read += yield from dead.take(scan=scan)
         jobs = {job.id: job for job in read if _counts_as_failure(job)}
         if more := bool(dead.next or (retrying.next and not tracks_all)):

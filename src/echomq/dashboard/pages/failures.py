@@ -39,7 +39,7 @@ class _Counts:
     def __init__(self, visit: Visit, only_newest: int | None) -> None:
         queues, read = shared_reads.queues(visit), only_newest or math.inf
         self._has_more_dead = {queue.name for queue in queues if queue.dead > read}
-        self._has_more_retrying = {queue.name for queue in queues if queue.failing_at_least or queue.failing > read}
+        self._has_more_retrying = {queue.name for queue in queues if queue.failing_at_least}
 
     def has_more_dead(self, group: FailureInfo) -> bool:
         return group.at_least and group.queue in self._has_more_dead
@@ -64,7 +64,9 @@ def page(visit: Visit) -> Page:
     )
     partly = Html()
     if growing:
-        partly = html(' <span id="searching">So far only the newest {:,} of each queue were read.</span>', only_newest)
+        partly = html(
+            ' <span id="searching">So far, this covers the newest {:,} dead jobs per queue.</span>', only_newest
+        )
     elif only_newest:
         everything = link(visit.url("jobs", state="dead", queue=visit.queue, **chosen), "Search all dead jobs")
         if any(queue.failing_at_least for queue in shared_reads.queues(visit)):
