@@ -120,13 +120,13 @@ def test_cancel_retry_and_remove_apply_to_all_matching_jobs(mq: EchoMQ, queue: s
     ("ask", "words"),
     [
         (lambda look: look.jobs(state="ded"), "nearest: 'dead'"),
-        (lambda look: look.jobs().send_again(), "name the state completed"),
+        (lambda look: look.jobs().send_again(), "filter by the state 'completed'"),
         (lambda look: look.jobs(since="yesterday"), "aware datetime"),
         (lambda look: look.jobs(since=datetime(2027, 1, 1)), "naive"),  # noqa: DTZ001
-        (lambda look: look.jobs(since=60, until=3_600), "since must be the earlier"),
+        (lambda look: look.jobs(since=60, until=3_600), "since must be earlier than until"),
         (lambda look: look.jobs(name=print), "a job or its name"),
         (lambda look: look.jobs(error=ValueError), "the text to look for"),
-        (lambda look: look.jobs().page("nonsense"), "the page before"),
+        (lambda look: look.jobs().page("nonsense"), "previous page's `next`"),
         (lambda look: look.jobs().page(size=0), "size"),
         (lambda look: look.jobs(state="pending").retry(), "only dead jobs"),
         (lambda look: look.failures(since=-1), "since"),

@@ -140,11 +140,11 @@ def test_api_cli_and_dashboard_report_the_same_counts(
 
     tabs = re.findall(r'state=(\w+)"[^>]*>\w+ <small>(\d+)</small>', page(mq, "jobs"))
     assert {state: int(count) for state, count in tabs} == counts | {"completed": 0}
-    assert f"hold back {held} job" in page(mq, "")
+    assert f"are holding back {held} job" in page(mq, "")
 
     for groups in (map(asdict, mq.inspect.failures()), run_cli("failures", "--json").json["failures"]):
         assert sorted((each["dead"], each["retrying"]) for each in groups) == [(0, 1), (1, 0), (1, 0)]
-    assert "2 dead jobs and 1 being retried, in 3 groups" in page(mq, "failures")
+    assert "2 dead jobs and 1 retrying, in 3 groups" in page(mq, "failures")
 
     assert len(shop.run(jobs.claim_many(shop.queue, 10)).jobs) == claimable
 

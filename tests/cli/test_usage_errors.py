@@ -18,7 +18,7 @@ WRONG = [
     (("worker", "tasks:mq", "--log-format", "jsn"), "--log-format is 'jsn'; nearest: 'json'"),
     (("worker", "tasks:mq", "--log-format", "it's"), "--log-format is \"it's\"; nearest: 'json', 'text'"),
     (("retry",), "echomq has no command 'retry'; write echomq job ID --retry"),
-    (("jobs", "--state", "failed"), "there is no state 'failed': write 'dead', or 'retrying' for jobs that"),
+    (("jobs", "--state", "failed"), "there is no state 'failed': use 'dead', or 'retrying' for jobs that"),
     (("wroker",), "echomq has no command 'wroker'; nearest: 'worker', 'workers'"),
     (("module", "pth"), "echomq module has no command 'pth'; nearest: 'path'"),
     (("--versio",), "echomq has no option '--versio'; nearest: '--version'"),

@@ -164,7 +164,7 @@ def test_prefix_option_works_with_mounts_that_do_not_pass_their_prefix(mounted, 
 
 @pytest.mark.parametrize("prefix", ["queue", "//a.example", "/q?x", 1])
 def test_prefix_that_is_not_a_path_raises_invalid_input_error(mounted, prefix):
-    with pytest.raises(InvalidInputError, match="prefix must be the path"):
+    with pytest.raises(InvalidInputError, match="prefix must be the dashboard's URL path"):
         mounted(prefix=prefix)
 
 

@@ -36,12 +36,12 @@ def form(mq):
 
 def test_backfill_form_confirms_the_count_then_sends_and_logs_the_jobs(mq, slots, caplog):
     assert "Times are in Asia/Tokyo" in form(mq).text
-    asked = form(mq).press("Count the slots", **MARCH, at_once=["2"])
-    assert ("Send 3 jobs of sales?" in asked.text, "backfill:sales" in asked.text) == (True, True)
+    asked = form(mq).press("Preview", **MARCH, at_once=["2"])
+    assert ("Send 3 jobs for sales?" in asked.text, "backfill:sales" in asked.text) == (True, True)
     assert not list(mq.inspect.jobs())
     with caplog.at_level(logging.INFO, "echomq.dashboard"):
         done = asked.press("Send 3 jobs")
-    assert ("Sent 3 jobs for past slots" in done.text, "Schedule sales" in done.text) == (True, True)
+    assert ("Sent 3 jobs for past scheduled times" in done.text, "Schedule sales" in done.text) == (True, True)
     assert all(each in caplog.text for each in ("'ada' did backfill-schedule", "from='2025-02-28T15", "3 changed"))
     assert [each.limit for each in mq.inspect.lanes(mq.default_queue)] == [2]
     assert "Nothing changed" in asked.press("Send 3 jobs").text
@@ -57,13 +57,13 @@ def test_backfill_form_confirms_the_count_then_sends_and_logs_the_jobs(mq, slots
         ({"to": [""]}, "is not a time"),
         ({"to": ["2025-02-01"]}, "give an end after the start"),
         ({"from": ["1990-01-01"]}, "more than 10,000 slots"),
-        ({"from": ["2025-03-03 9:00"]}, "no past slot"),
+        ({"from": ["2025-03-03 9:00"]}, "no past scheduled times"),
         ({"at_once": ["0"]}, "At_once"),
         ({"at_once": ["few"]}, "whole number"),
     ],
 )
 def test_invalid_input_redisplays_the_form_with_its_values(mq, typed, cause):
-    page = form(mq).press("Count the slots", **MARCH | typed)
+    page = form(mq).press("Preview", **MARCH | typed)
     assert (page.status, cause in page.text, "<b>soon" in page.source) == (400, True, False)
     assert 'value="2025-03-0' in page.source
     assert not list(mq.inspect.jobs())

@@ -34,7 +34,7 @@ def backfilled(mq, text="", **options):
 
     schedule = report.cron("0 6 * * *", name="sales", paused=True)
     schedule.register(text)
-    assert "slots left" not in show(mq, PAGE).text
+    assert "runs left" not in show(mq, PAGE).text
     jobs = schedule.backfill(datetime(2025, 3, 1, tzinfo=UTC), datetime(2025, 3, 31, tzinfo=UTC))
     burst(mq)
     report.enqueue("not of the backfill")
@@ -44,17 +44,17 @@ def backfilled(mq, text="", **options):
 @pytest.mark.parametrize("options", [{}, {"lane": "acme", "lane_limit": 1}], ids=["own lane", "shared lane"])
 def test_schedule_page_counts_remaining_runs_and_links_to_failed_ones(mq, options):
     jobs, page = backfilled(mq, **options), show(mq, PAGE)
-    for said in ("23 slots left, 0 running", "2 failed", "2025-03-07 06:00", "2025-03-03 06:00", "OSError: <b>busy"):
+    for said in ("23 runs left, 0 running", "2 failed", "2025-03-07 06:00", "2025-03-03 06:00", "OSError: <b>busy"):
         assert said in page.text
     assert (jobs[4].id in page.source, "<b>busy" in page.source, "At least" in page.text) == (True, False, False)
     mq.inspect.jobs().remove()
-    assert "slots left" not in show(mq, PAGE).text
+    assert "runs left" not in show(mq, PAGE).text
 
 
 def test_progress_is_shown_as_a_lower_bound_when_the_scan_is_incomplete(mq, monkeypatch):
     monkeypatch.setattr(backfill_progress, "_MAX_SCANNED", 1)
     backfilled(mq)
-    assert "At least 23 slots left" in show(mq, PAGE).text
+    assert "At least 23 runs left" in show(mq, PAGE).text
 
 
 @pytest.mark.parametrize("text", ['a,"slot_ms":1}', "long" * 2_000], ids=["short", "cut in lists"])

@@ -22,7 +22,7 @@ def by_table(attempts: int) -> int:
         (5, Jitter(Exponential(1_000, 3_000)), "Gives up after up to 9s<"),
         (9, [0.5, 60], "max_attempts=9, backoff=[0.5, 60]<"),
         (3, by_table, "max_attempts=3, backoff=by_table<"),
-        (4, by_table, "Its backoff function raises IndexError"),
+        (4, by_table, "The backoff function raised IndexError"),
     ],
 )
 def test_backoff_page_shows_the_jobs_retry_policy(server, attempts, backoff, says):

@@ -94,13 +94,13 @@ async def test_actions_work_by_keyboard_and_without_javascript(lively):
             ("lanes?queue=imports", "acme", acme),
         ):
             await page.goto(url + path)
-            await press(f"Pause: {name}", says="is paused")
+            await press(f"Pause: {name}", says="Paused the ")
             assert (await info()).paused
             await press(f"Resume: {name}", says="Pause")
             assert not (await info()).paused
         await press("Limit: acme", says="Limit acme")
         await page.get_by_label("Jobs at once").fill("2")
-        await press("Set the limit", says="limit is changed")
+        await press("Set the limit", says="Changed the lane's concurrency limit")
         assert (await acme()).limit == 2
 
         await mq.queue("mail").apause()
@@ -114,7 +114,7 @@ async def test_actions_work_by_keyboard_and_without_javascript(lively):
         await page.goto("jobs?queue=images&state=dead")
         for row in (0, 1):
             await page.get_by_role("checkbox").nth(row).press("Space")
-        await press("Delete picked", "Delete 2 jobs", says="Deleted 2 jobs")
+        await press("Delete selected", "Delete 2 jobs", says="Deleted 2 jobs")
         assert (await mq.queue("images").ainfo()).dead == 3
 
         await page.goto("jobs?queue=images&state=pending")
@@ -134,11 +134,11 @@ async def test_lane_rate_limit_and_pause_can_be_changed_on_the_lanes_page(server
         async with browsing(url) as page:
             await page.goto("lanes")
             for button, typed, answer, says in (
-                ("Rate", "50/s", None, "rate 50/1s from an operator"),
-                ("Rate", "50/s", "Exempt it", "exempt from the code's rate"),
-                ("Rate", "", None, "rate 10/1s from the code"),
-                ("Limit", "0", "Exempt it", "exempt from the code's limit"),
-                ("Pause for", "2h30m", None, "opens in 2h"),
+                ("Rate", "50/s", None, "rate 50/1s set by an operator"),
+                ("Rate", "50/s", "Exempt the lane", "exempt from the rate set in code"),
+                ("Rate", "", None, "rate 10/1s set in code"),
+                ("Limit", "0", "Exempt the lane", "exempt from the limit set in code"),
+                ("Pause for…", "2h30m", None, "resumes in 2h"),
             ):
                 await page.get_by_role("button", name=f"{button}: {name}").click()
                 await expect(page.locator("h1")).to_contain_text(name)
@@ -193,10 +193,10 @@ async def test_time_slider_responds_to_keyboard_mouse_and_touch(empty):
         await expect(told).to_have_text("Now: 1 pending")
 
         for due, job_id, place, clock in (
-            (1, delayed.id, 1, "server: sent for now + 10m"),
+            (1, delayed.id, 1, "server: sent with a delay of 10m"),
             (2, retry.id, 1, "server: now + backoff, after attempt 1"),
-            (3, timed.id, 4, "caller: sent as a time"),
-            (4, "made when it fires", 5, "server: every 2h"),
+            (3, timed.id, 4, "caller: sent with a timestamp"),
+            (4, "not created yet", 5, "server: every 2h"),
         ):
             await page.keyboard.press("PageUp")
             await expect(told).to_contain_text(f": {due} more due, {due + 1} pending")
@@ -223,7 +223,7 @@ async def test_time_slider_responds_to_keyboard_mouse_and_touch(empty):
 
         await page.keyboard.press("PageUp")
         await expect(page.locator("#delay")).to_be_hidden()
-        await page.get_by_text("How a new job gets its time").click()
+        await page.get_by_text("due time is set").click()
         await expect(page.locator("#gap")).to_be_empty()
         await page.locator("#delay").fill("8")
         await page.locator("#off").fill("-7")

@@ -57,7 +57,7 @@ async def test_bulk_buttons_run_retrying_jobs_now_and_rerun_dead_and_cancelled_j
         await later.acancel(NASTY)
         await page.goto("jobs?state=dead")
         await press(page, "Run all again")
-        await says(page, "This brings back 1 cancelled job.")
+        await says(page, "This includes 1 cancelled job.")
         await press(page, "Run 3 jobs again")
         await says(page, "3 jobs will run again")
         assert await later.astate() is State.PENDING
@@ -71,7 +71,7 @@ async def test_retrying_a_flow_parent_also_retries_its_dead_children(shop):
     async with browsing(url) as page:
         await page.goto(f"job?id={parent.id}")
         await press(page, "Run again")
-        await says(page, "That takes along 2 more dead jobs")
+        await says(page, "This also retries 2 more dead jobs")
         await press(page, "Run 1 job again")
         await says(page, "3 jobs will run again")
         await page.goto("jobs")

@@ -55,7 +55,7 @@ async def test_a_completed_job_is_found_in_three_clicks_and_sent_again(server_ur
             await press("Filter")
             await expect(row).to_have_count(3)
             await row.filter(has_text="order_id=170").get_by_role("checkbox").check()
-            await press("Send picked again", "Send 1 job again")
+            await press("Send selected again", "Send 1 job again")
             await row.filter(has_text="order_id=171").get_by_role("link", name="ship").click()
             await expect(page.locator("section", has_text="Result").locator("pre")).to_have_text(f'"{ODD}"')
             wrong += await check_looks(page)

@@ -37,7 +37,7 @@ async def test_job_page_masks_step_values_and_can_skip_the_signal_wait(mq):
                 assert text in steps
             assert "4111" not in await page.content()
             assert await check_looks(page) == []
-            await page.get_by_role("button", name="Go on without the signal").click()
+            await page.get_by_role("button", name="Continue without the signal").click()
             await page.get_by_role("button", name="Run").click()
             await expect(page.get_by_text("Made 1 job due now.")).to_be_visible()
     assert "signal" not in (await job.ainfo()).why
@@ -50,5 +50,5 @@ async def test_form_for_running_a_changed_copy_warns_that_recorded_steps_will_ru
             await page.goto(f"job?id={job.id}")
             await expect(page.locator(".acts button")).to_have_text(["Cancel", "Delete"])
             await job.acancel()
-            await page.get_by_role("button", name="Run a changed copy").click()
-            await expect(page.get_by_text("the steps that this job has recorded run again")).to_be_visible()
+            await page.get_by_role("button", name="Edit and run a copy").click()
+            await expect(page.get_by_text("it repeats the steps that this job has recorded")).to_be_visible()

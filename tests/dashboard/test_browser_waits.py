@@ -65,6 +65,6 @@ async def test_job_is_found_by_own_id_and_signalling_it_requires_write_access(mq
             assert await check_looks(page) == []
             await page.get_by_label("Value, as JSON").fill(VALUE)
             await page.get_by_role("button", name="Send the signal").click()
-            await expect(page.get_by_text("The job has taken the signal.")).to_be_visible()
+            await expect(page.get_by_text("Sent the signal to the job.")).to_be_visible()
             assert "&lt;i&gt;4111" not in await page.content()
     assert await asyncio.to_thread(result_of, mq, job) == PAYMENT

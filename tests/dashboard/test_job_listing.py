@@ -62,12 +62,12 @@ SEARCH = "jobs?state=pending&text=needle"
 def test_running_search_shows_partial_results_and_progress(held: tuple[Site, Gate]) -> None:
     site, gate = held
     page = get(site, SEARCH)
-    assert "Searching: 4 of 9 jobs so far" in page
+    assert "Searched 4 of 9 jobs so far" in page
     assert ("needle-a" in page, "needle-z" in page, "<noscript><meta" in page) == (True, False, True)
     nothing_yet = get(site, "jobs?state=pending&text=nowhere")
-    assert ("Searching" in nothing_yet, "No match" in nothing_yet, "Delete all" in nothing_yet) == (True, False, False)
+    assert ("Searched" in nothing_yet, "No match" in nothing_yet, "Delete all" in nothing_yet) == (True, False, False)
     gate.open.set()
-    wait_until(lambda: "Searching" not in get(site, SEARCH))
+    wait_until(lambda: "Searched" not in get(site, SEARCH))
     assert "needle-z" in get(site, SEARCH)
     wait_until(lambda: "No match among 9 jobs" in get(site, "jobs?state=pending&text=nowhere"))
 
@@ -160,4 +160,4 @@ def test_failures_page_shows_the_newest_failures_until_all_are_read(
         assert "So far, this covers the newest 1 dead jobs per queue" in get(site, "failures")
     finally:
         go_on.set()
-    wait_until(lambda: "3 dead jobs and 0 being retried, in 1 group by name and error.<" in get(site, "failures"))
+    wait_until(lambda: "3 dead jobs and 0 retrying, in 1 group by name and error.<" in get(site, "failures"))

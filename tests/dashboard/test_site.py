@@ -49,12 +49,12 @@ def test_every_page_opens_on_an_empty_server(mq: EchoMQ) -> None:
 
 def test_overview_warns_of_jobs_that_no_worker_will_claim(mq: EchoMQ, queue: str, send: Any) -> None:
     send.enqueue()
-    assert "Nobody will take 1 job" in show(mq, "").text
+    assert "No worker will take 1 job" in show(mq, "").text
     mq.run(workers.beat(queue, "w", '{"jobs":["other"]}'))
     assert "No worker knows the name send" in show(mq, "").text
     mq.run(workers.beat(queue, "w", '{"jobs":["send"]}'))
     paused = show(mq, "").press("Pause")
-    assert "hold back 1 job" in paused.text
+    assert "are holding back 1 job" in paused.text
     assert "Nothing is stuck" in paused.press("Resume").text
 
 
@@ -84,8 +84,8 @@ def test_deleting_a_failure_group_spares_similar_groups(mq: EchoMQ) -> None:
 def test_action_on_selected_jobs_changes_only_those(mq: EchoMQ, send: Any) -> None:
     first, second = send.enqueue(), send.enqueue()
     listed = show(mq, "jobs?state=pending")
-    assert "No job matches" in listed.press("Delete picked").text
-    listed.press("Cancel picked", job=listed.boxes[:1]).press("Cancel 1 job")
+    assert "No matching jobs" in listed.press("Delete selected").text
+    listed.press("Cancel selected", job=listed.boxes[:1]).press("Cancel 1 job")
     assert (left(mq, "dead"), left(mq, "pending")) == ({first.id}, {second.id})
 
 
@@ -110,7 +110,7 @@ def test_job_page_shows_the_flow_with_each_jobs_state(mq: EchoMQ, send: Any) -> 
     assert boxes == [
         "send, to=one, dead, Refused: 550",
         "send, to=two, pending",
-        "send, to=parent, dead, as a child failed",
+        "send, to=parent, dead: a child failed",
     ]
     page.press("Run again").press("Run 1 job again")
     assert child in left(mq, "pending")
@@ -139,7 +139,7 @@ def test_own_id_is_html_escaped_and_not_inherited_by_a_copy(mq: EchoMQ, send: An
     kill_next(mq, "Refused")
     page = show(mq, f"job?id={job.id}")
     assert "Own id<b>17</b>" in page.text
-    page.press("Run a changed copy").press("Run the copy", call=["{}"])
+    page.press("Edit and run a copy").press("Run the copy", call=["{}"])
     assert [copy.own_id for copy in mq.inspect.jobs(state="pending")] == [None]
 
 
@@ -169,7 +169,7 @@ def test_a_changed_copy_leaves_untouched_fields_unset(mq: EchoMQ, edited: str, e
 
     job = update.enqueue([Patch(name="a"), Patch(email="b")])
     kill_next(mq, "Refused")
-    show(mq, f"job?id={job.id}").press("Run a changed copy").press("Run the copy", call=[edited])
+    show(mq, f"job?id={job.id}").press("Edit and run a copy").press("Run the copy", call=[edited])
     Worker(mq, burst=True).run()
     assert seen == [expected]
 
@@ -183,7 +183,7 @@ def test_a_changed_copy_sets_a_field_that_is_added_under_its_validation_alias(mq
 
     job = update.enqueue(AliasedPatch())
     kill_next(mq, "Refused")
-    show(mq, f"job?id={job.id}").press("Run a changed copy").press("Run the copy", call=['{"args": [{"mail": "a"}]}'])
+    show(mq, f"job?id={job.id}").press("Edit and run a copy").press("Run the copy", call=['{"args": [{"mail": "a"}]}'])
     Worker(mq, burst=True).run()
     assert seen == [{"email": "a"}]
 
@@ -201,7 +201,7 @@ def test_resending_with_edited_arguments_keeps_lane_and_meta_and_other_arguments
     odd = "</textarea>\x7f\x9b\u202e\u00e9"
     job = send.options(lane="acme", meta={"by": "me"}).enqueue("ada", card=odd)
     kill_next(mq, "Refused")
-    question = show(mq, f"job?id={job.id}").press("Run a changed copy")
+    question = show(mq, f"job?id={job.id}").press("Edit and run a copy")
     for bad in ("", "[", '{"arg": []}', '{"args": [1]}', '{"kwargs": {"cc": ""}}'):
         assert question.press("Run the copy", call=[bad]).status == 400
     shown = unescape(re.findall(r"(?s)<textarea.*?>(.*?)</textarea>", question.source)[0])
@@ -211,7 +211,7 @@ def test_resending_with_edited_arguments_keeps_lane_and_meta_and_other_arguments
     assert copy.id in done.text
     assert left(mq, "dead") == {job.id}
     masked = Site(mq, mask=lambda _name, _value: "*")
-    assert "changed copy" not in Seen(masked, f"/q/job?id={job.id}").text
+    assert "run a copy" not in Seen(masked, f"/q/job?id={job.id}").text
     assert Seen(masked, f"/q/ask?do=copy&queue={queue}&id={job.id}", {}).status == 400
 
 
@@ -228,8 +228,8 @@ def test_changed_copy_keeps_its_lane_limit_and_rate(
     with EchoMQ(server.url, default_queue=mq.default_queue) as other:
         if knows == "remote":
             other.remote("echo", **words)
-        question = show(mq if knows == "job" else other, f"job?id={job.id}").press("Run a changed copy")
-        assert ("follows that argument" if knows else "stays as it is.Arguments") in question.text
+        question = show(mq if knows == "job" else other, f"job?id={job.id}").press("Edit and run a copy")
+        assert ("follows that argument" if knows else "is not changed.Arguments") in question.text
         if knows and not own:
             assert "names its lane" in question.press("Run the copy", call=['{"kwargs": {"text": ""}}']).text
         question.press("Run the copy", call=['{"kwargs": {"text": "zeta"}}'])
@@ -261,7 +261,7 @@ def test_pages_list_full_lanes_and_the_jobs_that_fill_them(mq: EchoMQ, queue: st
     assert all(mq.run(jobs.claim(queue)) for _ in holders)
     assert "4 lanes are full (a, b, c, ...)" in show(mq, "").text
     page = show(mq, "lanes", mask=lambda name, value: "*" if name == "card" else value)
-    assert all(f'held by send to="{lane}", card="*"' in page.text for lane in "abcd")
+    assert all(f'running send to="{lane}", card="*"' in page.text for lane in "abcd")
 
 
 def test_the_slowest_command_is_shown_without_its_arguments(start_server: Any) -> None:
@@ -304,14 +304,14 @@ def test_lane_limits_are_shown_with_their_source_and_can_be_changed(
     mq.job(lane_by="text", lane_limit=2, lane_rate="1/1h")(echo).enqueue(odd)
     page = show(mq, "lanes")
     for offered, form, shown in (
-        ("", {word: [own]}, f"{word} {own} from an operator"),
-        (own, {word: [own], "exempt": ["1"]}, f"exempt from the code's {word}"),
-        ("", {word: [""]}, f"{word} {coded} from the code"),
+        ("", {word: [own]}, f"{word} {own} set by an operator"),
+        (own, {word: [own], "exempt": ["1"]}, f"exempt from the {word} set in code"),
+        ("", {word: [""]}, f"{word} {coded} set in code"),
     ):
         question = page.press(word.capitalize())
         assert f'value="{offered}" autofocus' in question.source
         assert question.press(f"Set the {word}", **{word: ["0"]}).status == 400
-        page = question.press("Exempt it" if "exempt" in form else f"Set the {word}", **form)
+        page = question.press("Exempt the lane" if "exempt" in form else f"Set the {word}", **form)
         assert shown in page.text
         assert all(odd in each.text and "marquee" not in each.names for each in (question, page))
 
@@ -321,12 +321,12 @@ def test_rate_limited_or_paused_lane_shows_when_it_reopens(mq: EchoMQ) -> None:
     assert "opens" not in show(mq, "lanes").text
     mq.run(jobs.claim(mq.default_queue))
     page = show(mq, "lanes")
-    assert "at its rate, opens in 1h" in page.text
-    question = page.press("Pause for")
-    assert {question.press("Pause it", span=[bad]).status for bad in ("", "0s", "-1s", "soon")} == {400}
-    page = question.press("Pause it", span=["5h30m"])
-    assert "paused, opens in 5h" in page.text
-    assert "opens in 1h" in page.press("Resume").text
+    assert "at its rate limit, resumes in 1h" in page.text
+    question = page.press("Pause for…")
+    assert {question.press("Pause the lane", span=[bad]).status for bad in ("", "0s", "-1s", "soon")} == {400}
+    page = question.press("Pause the lane", span=["5h30m"])
+    assert "paused, resumes in 5h" in page.text
+    assert "resumes in 1h" in page.press("Resume").text
 
 
 def test_renamed_schedule_is_shown_as_resting_under_its_old_name(mq: EchoMQ, server: Server) -> None:
@@ -358,7 +358,7 @@ def test_very_many_lanes_are_sampled_but_each_can_be_found(mq: EchoMQ, send: Any
     sample = show(mq, "lanes")
     assert f"t700 in {mq.default_queue}paused" in sample.text + sample.press("Next").text
     assert "t500 in" in show(mq, "lanes?lane=t500").text
-    assert "1,001 lanes" in sample.press("Read them all").text
+    assert "1,001 lanes" in sample.press("Show all lanes").text
 
 
 @pytest.mark.slow
@@ -490,10 +490,10 @@ def test_page_shows_cached_numbers_while_the_server_is_down(start_server: Any, m
         Seen(site, "/q/failures")
         server.kill9()
         page = Seen(site, "/q/failures")
-        assert all(text in page.text for text in ("has not answered since", "These numbers are", "Refused: 550"))
+        assert all(text in page.text for text in ("has not responded since", "These numbers are", "Refused: 550"))
         assert Seen(site, "/q/server").status == 503
         server.restart()
-        wait_until(lambda: "is away" not in Seen(site, "/q/failures").text)
+        wait_until(lambda: "is unreachable" not in Seen(site, "/q/failures").text)
 
 
 def test_frozen_server_does_not_block_pages(start_server: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -530,14 +530,14 @@ def test_overview_of_many_queues_shows_a_preview_until_all_are_read(
         mq.run(jobs.enqueue(f"other-{n:02}", mint(), "{}"))
     mq.inspect.queues()
     preview = Seen(site, "/q/")
-    assert all(text in preview.text for text in ("Still reading", "covers only 1", "Nobody will take", "other-00"))
+    assert all(text in preview.text for text in ("Still reading", "covers only 1", "No worker will take", "other-00"))
     assert "other-29" not in preview.text
     assert "Still reading" not in Seen(site, "/q/?queue=other-29").text
     go.set()
     wait_until(lambda: "Still reading" not in Seen(site, "/q/").text)
     go.clear()
     done = Seen(site, "/q/act?do=cancel&state=pending&count=31", {})
-    assert all(text in done.text for text in ("Cancelled 31 jobs", "Still reading", "Nobody will take"))
+    assert all(text in done.text for text in ("Cancelled 31 jobs", "Still reading", "No worker will take"))
     go.set()
     wait_until(lambda: "Nothing is stuck" in Seen(site, "/q/").text)
 

@@ -80,7 +80,7 @@ def test_pages_render_without_waiting_for_a_slow_history_read(mq, monkeypatch):
     ],
 )
 def test_queue_limit_can_be_set_is_prefilled_in_the_form_and_can_be_cleared(mq, queue, name, typed, offered):
-    assert "The limit is changed" in setting(mq, name, typed).text
+    assert "Changed the limit" in setting(mq, name, typed).text
     value = getattr(mq.queue(queue).info(), name)
     assert value is not None
     assert f'value="{offered}"' in Seen(Site(mq), f"/q/ask?do=set-queue&queue={queue}&setting={name}", {}).source
@@ -94,12 +94,12 @@ def test_queue_limit_can_be_set_is_prefilled_in_the_form_and_can_be_cleared(mq, 
 def test_limit_that_deletes_dead_jobs_needs_confirmation(mq, queue, monkeypatch):
     for _ in range(103):
         dead(mq, "Refused")
-    assert "The limit is changed" in setting(mq, "keep_dead", "103").text
+    assert "Changed the limit" in setting(mq, "keep_dead", "103").text
     question = setting(mq, "keep_dead", "100")
     assert ("Delete 3 dead jobs?" in question.text, mq.queue(queue).info().keep_dead) == (True, 103)
     monkeypatch.setattr("echomq.dashboard.shared_reads.SCAN", 100)
     assert "Delete up to 3 dead jobs?" in setting(mq, "keep_dead_for", "7d").text
-    assert "The limit is changed" in setting(mq, "keep_dead", "100", sure=["1"]).text
+    assert "Changed the limit" in setting(mq, "keep_dead", "100", sure=["1"]).text
 
 
 def test_queue_and_schedule_pages_enforce_prefix_access_and_valid_input(mq, server, queue, job):
@@ -191,7 +191,7 @@ def test_parent_page_shows_the_results_placeholder_and_child_results(mq, queue, 
 def test_changed_copy_form_edits_positional_arguments_by_name(mq, job):
     sent = job.enqueue(17, "4242", note="a")
     kill_next(mq, "Refused")
-    question = show(mq, f"job?id={sent.id}").press("Run a changed copy")
+    question = show(mq, f"job?id={sent.id}").press("Edit and run a copy")
     shown = unescape(re.findall(r"(?s)<textarea.*?>(.*?)</textarea>", question.source)[0])
     assert json.loads(shown) == {"args": {"order": 17, "card": "4242"}, "kwargs": {"note": "a"}}
     for bad in ('{"args": {"order": 1, "cc": 2}}', '{"args": {"order": 1}, "kwargs": {"order": 2}}', '{"args": {}}'):

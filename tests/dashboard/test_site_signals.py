@@ -31,9 +31,9 @@ def test_invalid_signal_value_can_be_corrected_and_values_are_not_logged(mq, cap
     assert (wrong.status, "Nothing was sent" in wrong.text, "i" in wrong.names) == (400, True, False)
     assert "<i>4111</i>" in wrong.text
     assert not any("4111" in url for _, url, _ in wrong.controls)
-    assert "has taken the signal" in wrong.press("Send the signal", json=[VALUE]).text
+    assert "Sent the signal to the job" in wrong.press("Send the signal", json=[VALUE]).text
     again = wrong.press("Send the signal", json=[VALUE])
-    assert (again.status, "has one already" in again.text) == (400, True)
+    assert (again.status, "has already received that signal" in again.text) == (400, True)
     assert ("did signal" in caplog.text, "<i>4111" in caplog.text) == (True, False)
     assert result_of(mq, job) == PAYMENT
 
@@ -60,7 +60,7 @@ def test_delete_skips_jobs_if_the_text_filter_matches_only_what_they_wait_for(mq
     unwanted = mq.remote("mail_settled").enqueue()
     address = "/q/ask?do=remove&text=settled"
     question = Seen(Site(mq), address, {}, may_write=True)
-    assert "Skipping 1 job with the text only in the name of a wait" in question.text
+    assert "Skipping 1 job where the text matches only the name of a wait" in question.text
     question.press("Delete 1 job")
     assert (unpaid.state(), unwanted.state()) == ("scheduled", "absent")
     again = Seen(Site(mq), address, {}, may_write=True)

@@ -43,5 +43,5 @@ def test_out_of_range_number_raises_id_error_with_the_value(number: int) -> None
 
 @pytest.mark.parametrize("number", [True, 1.0, "1", None])
 def test_encode_rejects_non_integers(number: object) -> None:
-    with pytest.raises(IdError, match="takes an int"):
+    with pytest.raises(IdError, match="must be an int"):
         base62.encode(number)  # type: ignore[arg-type]

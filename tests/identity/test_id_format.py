@@ -66,12 +66,12 @@ def test_invalid_id_raises_id_error_with_the_reason(check, value, why) -> None:
     with pytest.raises(IdError, match=why) as caught:
         check(value)
     assert repr(value) in str(caught.value)
-    assert "allowed is" in str(caught.value)
+    assert "; expected " in str(caught.value)
 
 
 def test_check_job_requires_the_job_prefix() -> None:
     assert id_format.check_job("JOBAzL8n0Y58m7") == "JOBAzL8n0Y58m7"
-    with pytest.raises(IdError, match="another kind, USR"):
+    with pytest.raises(IdError, match="has the namespace USR"):
         id_format.check_job("USR0KHTOWnGLuC")
 
 

@@ -43,8 +43,9 @@ def test_parse_instant_accepts_clock_times_weekdays_and_dates(text: str, meant: 
     ("text", "says"),
     [
         ("2:30", r"does not exist in Europe/Berlin.* or 2027-03-28T03:30:00\+02:00"),
-        ("2027-10-31 2:30", r"comes twice .*02:30:00\+02:00 or .*02:30:00\+01:00"),
-        *((each, "is not a time") for each in ("", "9", "5m", "25:00", "13pm", "soon", "2027-02-30", "9:00 PST")),
+        ("2027-10-31 2:30", r"occurs twice .*02:30:00\+02:00 or .*02:30:00\+01:00"),
+        *((each, "is not a time") for each in ("", "9", "25:00", "13pm", "soon", "2027-02-30", "9:00 PST")),
+        ("5m", "is a duration, not a time"),
         ("in 5 minutes", "use --after 5m"),
         ("0001-01-01", "is not a time"),
     ],

@@ -175,7 +175,7 @@ def test_a_bad_node_is_refused(node: int) -> None:
 
 @pytest.mark.parametrize("n", [-1, True, 1.5, "1"])
 def test_mint_many_rejects_an_invalid_count(n: int) -> None:
-    with pytest.raises(IdError, match="cannot mint"):
+    with pytest.raises(IdError, match="the number of ids must be an int of 0 or more"):
         Minter().mint_many(n)
 
 

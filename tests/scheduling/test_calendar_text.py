@@ -89,9 +89,9 @@ def test_exdate_excludes_its_occurrence(exdate: str) -> None:
 @pytest.mark.parametrize(
     ("text", "cause"),
     [
-        (f"{BERLIN}RRULE:FREQ=HOURLY\nEXDATE:20900103T090000", "only some of the 24 runs of 2090-01-03"),
+        (f"{BERLIN}RRULE:FREQ=HOURLY\nEXDATE:20900103T090000", "only some of the 24 runs on 2090-01-03"),
         ([f"{BERLIN}RRULE:FREQ=DAILY\nEXDATE:20900103", "0 12 * * *"], "belongs to one RRULE"),
-        (f"{BERLIN}RRULE:FREQ=DAILY\nEXDATE:20901303", "'20901303' as an EXDATE"),
+        (f"{BERLIN}RRULE:FREQ=DAILY\nEXDATE:20901303", "EXDATE must be a date or a time, .* not '20901303'"),
         (f"{BERLIN}RRULE:FREQ=DAILY\nRDATE;TZID=Europe/Berlin:20900103T120000", "single dates"),
         (OUTLOOK + OUTLOOK[1:], "has 2 events"),
         (OUTLOOK.replace("RRULE:FREQ=DAILY;COUNT=4\n", ""), "does not repeat"),

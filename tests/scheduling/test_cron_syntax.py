@@ -11,20 +11,20 @@ from echomq.scheduling.cron_syntax import parse_cron, parse_new_cron
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ("61 * * * *", "'61' as its minute: 0 to 59"),
+        ("61 * * * *", "'61' as its minute: expected 0 to 59"),
         ("* 24 * * *", "'24' as its hour"),
         ("0 0 0 * *", "'0' as its day of the month"),
         ("0 0 1 13 *", "'13' as its month"),
         ("0 0 * * fri-mon", "'fri-mon' as its weekday"),
         ("*/0 * * * *", "as its minute"),
         ("٣ * * * *", "as its minute"),
-        ("* * * *", "has 4 fields; it takes five"),
-        ("* * * * * * 2027", "has 7 fields; it takes five .*leave out a command or a year"),
+        ("* * * *", "has 4 fields; expected five"),
+        ("* * * * * * 2027", "has 7 fields; expected five .*remove any command or year"),
         ("", "has 0 fields"),
-        ("@often", "none of @hourly"),
+        ("@often", "not a known alias: use @hourly"),
         ("@reboot", "on_startup"),
-        ("0 0 30 2 *", "never comes"),
-        ("0 0 31 4,6,9,11 *", "never comes"),
+        ("0 0 30 2 *", "would never run"),
+        ("0 0 31 4,6,9,11 *", "would never run"),
     ],
 )
 def test_invalid_cron_expression_is_rejected_with_an_explanation(line: str, message: str) -> None:
@@ -39,10 +39,10 @@ def test_invalid_cron_expression_is_rejected_with_an_explanation(line: str, mess
         ("5/100 * * * *", r"'5/100' as its minute: .* every\(minutes=100\)"),
         ("0-59/70 * * * *", "'0-59/70' as its minute"),
         ("1,0-30/61 * * * *", "'1,0-30/61' as its minute"),
-        ("0 */25 * * *", r"its hour: a step is from 1 to 24, .* every\(hours=25\)"),
-        ("0 0 */40 * *", r"its day of the month: a step is from 1 to 31, .* every\(days=40\)"),
-        ("0 0 1 */13 *", "its month: a step is from 1 to 12"),
-        ("0 0 * * */8", "its weekday: a step is from 1 to 7"),
+        ("0 */25 * * *", r"its hour: a step must be from 1 to 24, .* every\(hours=25\)"),
+        ("0 0 */40 * *", r"its day of the month: a step must be from 1 to 31, .* every\(days=40\)"),
+        ("0 0 1 */13 *", "its month: a step must be from 1 to 12"),
+        ("0 0 * * */8", "its weekday: a step must be from 1 to 7"),
     ],
 )
 def test_oversized_step_is_rejected_for_new_schedules_but_parsed_for_stored_ones(line: str, message: str) -> None:

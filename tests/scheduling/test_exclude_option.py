@@ -77,13 +77,13 @@ def test_next_run_is_found_after_years_of_excluded_runs() -> None:
 @pytest.mark.parametrize(
     ("exclude", "message"),
     [
-        ((BOXING_DAY, EVE), "go backwards"),
-        (START, r"give a .date\(\)"),
-        ("2090-02-30", "is no day"),
+        ((BOXING_DAY, EVE), "ends before it starts"),
+        (START, r"pass a .date\(\)"),
+        ("2090-02-30", "is not a valid date"),
         ("weekends", "sat,sun"),
         ([5], "not int"),
         (iter([EVE]), "or a list of these"),
-        (asyncio.sleep, "cannot await"),
+        (asyncio.sleep, "cannot be an async function"),
         (lambda: True, "raised TypeError"),
         ("* * * 1 *", "no slot"),
         (lambda day: True, "no slot"),

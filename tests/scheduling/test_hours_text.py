@@ -53,7 +53,7 @@ def test_stored_hours_normalizes_ranges_and_day_names(hours: str, days: str, sto
     ],
 )
 def test_ambiguous_12_hour_range_is_rejected_with_both_interpretations(hours: str, by_day: str, as_typed: str) -> None:
-    with pytest.raises(InvalidInputError, match=f"write '{by_day}' if it is, and '{as_typed}' if not"):
+    with pytest.raises(InvalidInputError, match=f"write '{by_day}' if you meant that, or '{as_typed}' if not"):
         Hours(hours, tz="UTC")
 
 
@@ -77,17 +77,17 @@ def test_every_range_suggested_by_an_error_is_accepted() -> None:
             (each, {}, "as in '09:00-17:00'")
             for each in ("9-17", "9am-5pm", "9:00 AM - 5:00 PM", "09:00", "", "9.00-17.00")
         ),
-        *((each, {}, "24-hour clock") for each in ("25:00-26:00", "24:00-06:00", "09:00-24:30", "09:00-17:60")),
+        *((each, {}, "24-hour times") for each in ("25:00-26:00", "24:00-06:00", "09:00-24:30", "09:00-17:60")),
         ("09:00-12:00;13:00-17:00", {}, "09:00-12:00,13:00-17:00"),
-        ("Mon-Fri 09:00-17:00", {}, "the days go in days="),
-        ("09:00-09:00", {}, "the whole day is '00:00-24:00'"),
-        (9, {}, "hours must be a text such as '09:00-17:00', not 9"),
+        ("Mon-Fri 09:00-17:00", {}, "pass the days separately, as in days="),
+        ("09:00-09:00", {}, "for the whole day, write '00:00-24:00'"),
+        (9, {}, "hours must be a string such as '09:00-17:00', not 9"),
         ("09:00-17:00," * 100, {}, "at most 1,000"),
-        *(("09:00-17:00", {"days": each}, "as in 'mon-fri'") for each in ("workdays", "mon fri", "", "mon;fri", "8")),
-        ("09:00-17:00", {"days": ["mon"]}, "days must be a text"),
+        *(("09:00-17:00", {"days": each}, "such as 'mon-fri'") for each in ("workdays", "mon fri", "", "mon;fri", "8")),
+        ("09:00-17:00", {"days": ["mon"]}, "days must be a string"),
         ("09:00-17:00", {"tz": "PST"}, "America/Los_Angeles"),
         ("09:00-17:00", {"tz": None}, "tz must be the IANA name"),
-        ("09:00-17:00", {"exclude": 25}, "exclude takes"),
+        ("09:00-17:00", {"exclude": 25}, "exclude must be"),
         ("09:00-17:00", {"days": "sat", "exclude": "* * * * sat"}, "do not open within two years"),
         ("09:00-17:00", {"exclude": "* 8-18 * * *"}, "do not open within two years"),
         ("09:00-17:00", {"exclude": (date(2020, 1, 1), date(2200, 1, 1))}, "do not open within two years"),

@@ -204,7 +204,7 @@ def compare_one(rng: Random, clock: ObservedClock) -> bool:
         timing = Cron(lines, tz=clock.zone, exclude=[given for given, _ in excluded]).timing
     except InvalidInputError as error:
         if ("no slot" in str(error) and not expected) or (
-            "never comes" in str(error) and not all(each.instants for each in drawn)
+            "would never run" in str(error) and not all(each.instants for each in drawn)
         ):
             return False
         raise

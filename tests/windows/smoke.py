@@ -294,7 +294,7 @@ def test_dashboard_serves_pages_rejects_a_busy_port_and_stops_on_ctrl_c(run: Run
     dash.says("http://")
     address = re.findall(r"http://\S+/", dash.output)[0]
     assert "default" in page(address)
-    assert "give another --port" in run("echomq", "dash", "tasks:mq", "--port", address.split(":")[2][:-1]).wait(1)
+    assert "pass a different --port" in run("echomq", "dash", "tasks:mq", "--port", address.split(":")[2][:-1]).wait(1)
     dash.press_ctrl_c()
     dash.wait()
 

@@ -49,7 +49,7 @@ def _cells(job: JobView, info: JobInfo) -> dict[str, str]:
         "queue": job.queue,
         "id": job.id,
         "name": info.name or "-",
-        "state": "no row" if job.state is State.ABSENT else state_word(job),
+        "state": "missing" if job.state is State.ABSENT else state_word(job),
         "slot": utc_text(job.slot_ms),
         "died": utc_text(job.died_ms),
         "completed": utc_text(job.finished_ms),
@@ -76,7 +76,7 @@ def relative_time(job: JobView, at_ms: int) -> str:
         return f"in {format_duration(at_ms - job.now_ms)}"
     if job.state is State.SCHEDULED:
         return f"late {format_duration(job.late_ms)}"
-    return f"lapsed {format_duration(job.now_ms - at_ms)} ago"
+    return f"expired {format_duration(job.now_ms - at_ms)} ago"
 
 
 def info_json(info: JobInfo, *, payload: bool) -> dict[str, object]:

@@ -69,15 +69,17 @@ class AccessControl:
         prefix: str | None,
     ) -> None:
         if not isinstance(mq, EchoMQ):
-            raise InvalidInputError(f"the dashboard needs your app, an EchoMQ, not a {type(mq).__name__}")
+            raise InvalidInputError(f"the dashboard's app must be an EchoMQ instance, not {type(mq).__name__}")
         if not callable(allow):
             raise InvalidInputError(
-                f"allow must be a function from a visitor to 'write', 'read' or None, not {allow!r:.200}"
+                f"allow must be a function that takes a visitor and returns 'write', 'read' or None, not {allow!r:.200}"
             )
         if mask is not None and not callable(mask):
-            raise InvalidInputError(f"mask must be a function of an argument's name and value, not {mask!r:.200}")
+            raise InvalidInputError(
+                f"mask must be a function that takes an argument's name and value, not {mask!r:.200}"
+            )
         if prefix is not None and not (isinstance(prefix, str) and _is_path(prefix)):
-            raise InvalidInputError(f"prefix must be the path of the dashboard, as in '/queue', not {prefix!r:.200}")
+            raise InvalidInputError(f"prefix must be the dashboard's URL path, such as '/queue', not {prefix!r:.200}")
         self._prefix = None if prefix is None else prefix.rstrip("/")
         self._hosts = None if hosts is None else _host_names(hosts)
         self._site = Site(mq, mask=mask, decode=flag("decode", decode))
@@ -94,7 +96,7 @@ class AccessControl:
         if method in ("GET", "HEAD"):
             return None
         if method != "POST":
-            return refused(405, "The dashboard takes GET, HEAD and POST.", {"Allow": "GET, HEAD, POST"})
+            return refused(405, "The dashboard accepts only GET, HEAD and POST requests.", {"Allow": "GET, HEAD, POST"})
         if is_cross_origin(visitor.headers):
             return refused(403, "Nothing was changed: the request came from another site.")
         if access != "write":
@@ -156,7 +158,9 @@ def _host_names(hosts: Iterable[str]) -> frozenset[str]:
     given = hosts if isinstance(hosts, Iterable) and not isinstance(hosts, str) else ()
     names = frozenset(host_name(host) if isinstance(host, str) and "*" not in host else "" for host in given)
     if not names or "" in names:
-        raise InvalidInputError(f"hosts must list whole host names, as in ['admin.example.org'], not {hosts!r:.200}")
+        raise InvalidInputError(
+            f"hosts must be a list of full host names, such as ['admin.example.org'], not {hosts!r:.200}"
+        )
     return names
 
 

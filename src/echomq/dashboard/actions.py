@@ -38,33 +38,39 @@ class _Question(NamedTuple):
 
 
 _JOB_QUESTIONS: Final[dict[Action, _Question]] = {
-    "retry": _Question("Run {} again", "Leave {} dead", "Each starts with fresh attempts."),
-    "promote": _Question("Run {} now", "Let {} wait", "Each is due at once, and the next free worker takes it."),
-    "remove": _Question("Delete {}", "Keep {}", "Arguments, errors and logs are deleted for good."),
-    "cancel": _Question("Cancel {}", "Let {} run", "Active jobs are asked to stop. Cancelled jobs are kept as dead."),
-    "resend": _Question("Send {} again", "Leave {} done", "Each runs once more, as a new job with the same arguments."),
+    "retry": _Question("Run {} again", "Leave {} dead", "Each job starts again with all its attempts."),
+    "promote": _Question(
+        "Run {} now", "Let {} wait", "Each job becomes due now, and the next free worker will take it."
+    ),
+    "remove": _Question("Delete {}", "Keep {}", "Arguments, errors and logs will be deleted permanently."),
+    "cancel": _Question(
+        "Cancel {}", "Let {} run", "Active jobs will be asked to stop. Cancelled jobs are kept as dead jobs."
+    ),
+    "resend": _Question(
+        "Send {} again", "Do not send {}", "Each job will run again, as a new job with the same arguments."
+    ),
 }
 _DONE_MESSAGES: Final = {
     "retry": "{} will run again.",
     "remove": "Deleted {}.",
     "cancel": "Cancelled {}.",
     "resend": "Sent {} again.",
-    "copy": "The copy is sent. This is its page.",
-    "signal": "The job has taken the signal.",
+    "copy": "Sent the copy, which is shown below.",
+    "signal": "Sent the signal to the job.",
     "promote": "Made {} due now.",
-    "reschedule": "The job is rescheduled.",
-    "pause-queue": "The queue is paused: none of its jobs starts until you resume it.",
-    "resume-queue": "The queue is resumed.",
-    "set-queue": "The limit is changed, for all workers.",
-    "pause-lane": "The lane is paused: none of its jobs starts until you resume it.",
-    "resume-lane": "The lane is resumed.",
-    "limit-lane": "The lane's limit is changed.",
-    "rate-lane": "The lane's rate is changed.",
-    "pause_for-lane": "The lane is paused for that long, unless it has a longer pause already.",
-    "pause-schedule": "The schedule is paused.",
-    "resume-schedule": "The schedule goes on at its next slot.",
+    "reschedule": "Rescheduled the job.",
+    "pause-queue": "Paused the queue. None of its jobs will start until you resume it.",
+    "resume-queue": "Resumed the queue.",
+    "set-queue": "Changed the limit for all workers.",
+    "pause-lane": "Paused the lane. None of its jobs will start until you resume it.",
+    "resume-lane": "Resumed the lane.",
+    "limit-lane": "Changed the lane's concurrency limit.",
+    "rate-lane": "Changed the lane's rate limit.",
+    "pause_for-lane": "Paused the lane. If it was already paused for longer, that pause still applies.",
+    "pause-schedule": "Paused the schedule.",
+    "resume-schedule": "Resumed the schedule. It will run at its next scheduled time.",
     "run-schedule": "Sent {} from the schedule.",
-    "backfill-schedule": "Sent {} for past slots.",
+    "backfill-schedule": "Sent {} for past scheduled times.",
 }
 
 
@@ -73,30 +79,32 @@ def ask(visit: Visit) -> Page:
     _check_filter(visit)
     do, name = visit.param("do"), short(visit.param("name"))
     if do == "run-schedule":
-        text = html("<p>This sends one extra job now. The next run stays as it is.</p>")
-        return _question(visit, f"Run {name} now?", text, "Run it now", "Wait for its time")
+        text = html("<p>This sends one extra job now. The next scheduled run is not affected.</p>")
+        return _question(visit, f"Run {name} now?", text, "Run it now", "Go back")
     if do == backfill_form.ACTION:
         return _backfill_question(visit)
     if do == "copy":
-        return _question(visit, "Run a changed copy", edit_and_resend.form(visit), "Run the copy", "Go back")
+        return _question(visit, "Edit and run a copy", edit_and_resend.form(visit), "Run the copy", "Go back")
     if do == signal_form.ACTION:
         return _signal_question(visit)
     if do == reschedule_form.ACTION:
         return _reschedule_question(visit)
     if do in lane_settings.ACTIONS:
         title, text, yes, other = lane_settings.question(visit, name)
-        return _question(visit, title, text, yes, "Leave it", other=other)
+        return _question(visit, title, text, yes, "Go back", other=other)
     if do == queue_settings.ACTION:
-        return _question(visit, *queue_settings.question(visit), "Set the limit", "Leave it")
+        return _question(visit, *queue_settings.question(visit), "Set the limit", "Go back")
     if do not in _JOB_QUESTIONS:
-        raise InvalidInputError(f"there is no question for {do!r:.60}: use a button on one of the pages")
+        raise InvalidInputError(
+            f"there is no confirmation page for the action {do!r:.60}: use a button on one of the pages"
+        )
     yes, no, effect = _JOB_QUESTIONS[do]
     targets = _targets(visit, do)
     chosen = targets.jobs
     skipped = html("<p>{}</p>", targets.skipped_note("the filter “Waits for”")) if targets.skipped else Html()
     if not chosen:
         text = html("{}<p>Nothing to do. {}</p>", skipped, link(_return_url(visit), "Go back"))
-        return Page("No job matches", text, live=False)
+        return Page("No matching jobs", text, live=False)
     clocks = (one(discovery.clock(queue)) for queue in {job.queue for job in chosen})
     asked_ms = max(visit.mq.run(together(clocks)))
     bounds = {"count": len(chosen), "newest": max(job.id for job in chosen), "asked": asked_ms}
@@ -122,7 +130,7 @@ def warning(visit: Visit) -> Page | None:
         except InvalidInputError as error:
             return replace(_backfill_question(visit, error), status=400)
         yes = f"Send {counted(len(chosen.intervals), 'job')}"
-        return _question(visit, f"{yes} of {short(chosen.name)}?", backfill_form.summary(chosen), yes, "Send none")
+        return _question(visit, f"{yes} for {short(chosen.name)}?", backfill_form.summary(chosen), yes, "Go back")
     if visit.param("do") == signal_form.ACTION and (mistake := signal_form.mistake(visit)):
         return replace(_signal_question(visit, mistake), status=400)
     if visit.param("do") == reschedule_form.ACTION and (mistake := reschedule_form.mistake(visit)):
@@ -130,7 +138,7 @@ def warning(visit: Visit) -> Page | None:
     if visit.param("do") != queue_settings.ACTION or (found := queue_settings.warning(visit)) is None:
         return None
     jobs, text = found
-    return _question(visit, f"Delete {jobs}?", text, f"Set it, and delete {jobs}", "Leave it", loses=True)
+    return _question(visit, f"Delete {jobs}?", text, f"Set the limit and delete {jobs}", "Go back", loses=True)
 
 
 def act(visit: Visit) -> str:
@@ -138,7 +146,7 @@ def act(visit: Visit) -> str:
     _check_filter(visit)
     do = visit.param("do")
     if do not in _DONE_MESSAGES:
-        raise InvalidInputError(f"there is no action {do!r:.60}; there are: {', '.join(_DONE_MESSAGES)}")
+        raise InvalidInputError(f"unknown action {do!r:.60}; the actions are: {', '.join(_DONE_MESSAGES)}")
     form_fields = (*lane_settings.FIELDS, *queue_settings.FIELDS, *backfill_form.FIELDS, *reschedule_form.FIELDS)
     names = (*FIELDS, *form_fields, "job", "id", "signal")
     given = [(name, value) for name in names for value in visit.values(name) if value]
@@ -147,7 +155,7 @@ def act(visit: Visit) -> str:
         copy = edit_and_resend.send(visit) if do == "copy" else None
         count = 1 if copy else _change(visit, do)
     except EchoMQError as error:
-        _log.warning("%r tried %s: %r", visit.request.who, description, error)
+        _log.warning("%r tried %s, which failed: %r", visit.request.who, description, error)
         raise
     finally:
         visit.readings.expire()
@@ -162,7 +170,11 @@ def said(visit: Visit) -> Html:
     did, count = visit.param("did"), visit.param("n")
     if (done := _DONE_MESSAGES.get(did)) is None or not count.isdecimal() or len(count) > 18:
         return Html()
-    why_not = "it is not delayed or retrying" if did == reschedule_form.ACTION else "it is gone, or done already"
+    why_not = (
+        "the job is not delayed or retrying"
+        if did == reschedule_form.ACTION
+        else "this was already done, or the job or schedule no longer exists"
+    )
     text = done.format(counted(int(count), "job")) if int(count) else f"Nothing changed: {why_not}."
     return html('<p class="note said">{}</p>', text)
 
@@ -181,7 +193,9 @@ def _change(visit: Visit, do: str) -> int:
     if do in _JOB_QUESTIONS:
         count = visit.number("count")
         if count is None and not visit.param("job"):
-            raise InvalidInputError("a change to all matching jobs needs their count: use the button below the list")
+            raise InvalidInputError(
+                "an action on all matching jobs requires the parameter count: use the button below the list"
+            )
         outcome = mq.run(actions.apply(do, _targets(visit, do).jobs[:count], mq.scope(), functions=mq.names))
         return outcome.done + outcome.along
     if do == signal_form.ACTION:
@@ -226,7 +240,9 @@ def _selected_jobs(visit: Visit) -> list[FoundJob]:
             state, queue, job_id = key.split(" ")
             found.append(FoundJob(visit.mq.queue_name(queue), check_job(job_id), State(state)))
         except ValueError:
-            raise InvalidInputError(f"job is {key!r:.100}: give its state, queue and id, between spaces") from None
+            raise InvalidInputError(
+                f"job must be a state, a queue and an id, separated by spaces, not {key!r:.100}"
+            ) from None
     return found
 
 
@@ -249,7 +265,7 @@ def _describe_selection(visit: Visit, chosen: Sequence[FoundJob]) -> Html:
 
 def _backfill_question(visit: Visit, mistake: InvalidInputError | None = None) -> Page:
     title = f"Backfill {short(visit.param('name'))}"
-    return _question(visit, title, backfill_form.form(visit, mistake), "Count the slots", "Go back")
+    return _question(visit, title, backfill_form.form(visit, mistake), "Preview", "Go back")
 
 
 def _signal_question(visit: Visit, mistake: str | None = None) -> Page:
@@ -259,7 +275,7 @@ def _signal_question(visit: Visit, mistake: str | None = None) -> Page:
 
 def _reschedule_question(visit: Visit, mistake: str | None = None) -> Page:
     title = f"Reschedule {short(visit.param('id'))}"
-    return _question(visit, title, reschedule_form.form(visit, mistake), "Reschedule it", "Keep its time")
+    return _question(visit, title, reschedule_form.form(visit, mistake), "Reschedule", "Go back")
 
 
 def _question(

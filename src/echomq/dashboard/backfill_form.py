@@ -23,14 +23,16 @@ FIELDS: Final = ("from", "to", "at_once")
 def form(visit: Visit, mistake: InvalidInputError | None = None) -> Html:
     """Return the form's fields, preceded by an error message if the submitted values were invalid."""
     return html(
-        "{}<p>This sends one job for each past slot. Times are in {}, and a day alone is its start.</p>"
-        '<label><span>From, as in 2026-03-01, monday 9:00 or 7d</span><input name="from" value="{}" autofocus></label>'
+        "{}<p>This sends one job for each past scheduled time. Times are in {}, and a date without a time means the "
+        "start of that day.</p>"
+        '<label><span>From, such as 2026-03-01, monday 9:00 or 7d</span><input name="from" value="{}" '
+        "autofocus></label>"
         "{}{}",
         mistake and note("Nothing was sent.", sentence(cut(str(mistake), 600))),
         _store_and_zone(visit)[1],
         visit.param("from"),
-        field(visit, "to", "Up to but without", ("now", "today")),
-        field(visit, "at_once", "Jobs at once, if more than 1 and the schedule has no lane"),
+        field(visit, "to", "Until (exclusive)", ("now", "today")),
+        field(visit, "at_once", "Jobs at once (1 by default; only if the schedule has no lane)"),
     )
 
 
@@ -41,7 +43,7 @@ def chosen(visit: Visit) -> Backfill:
     ends = typed_ms("the start", visit.param("from"), now), typed_ms("the end", visit.param("to"), now)
     found = visit.mq.run(planned(store, visit.param("name"), *ends, 1 if at_once is None else at_once))
     if not found.intervals:
-        raise InvalidInputError("the schedule has no past slot in that range")
+        raise InvalidInputError("the schedule has no past scheduled times in that range")
     return found
 
 
@@ -53,14 +55,15 @@ def summary(found: Backfill) -> Html:
     """
     first_ms, last_ms = found.intervals[0][1], found.intervals[-1][1]
     return html(
-        "<p>They start oldest first. A slot that still waits or runs from an earlier backfill is left out.</p>"
-        "<dl><dt>First slot</dt><dd>{0}</dd><dt>Last slot</dt><dd>{1}</dd><dt>Lane</dt><dd>{2}</dd>"
-        '<dt>At once</dt><dd>{3}</dd></dl><input type="hidden" name="from" value="{4}">'
+        "<p>The jobs start oldest first. A scheduled time is skipped if its job from an earlier backfill is still "
+        "waiting or running.</p>"
+        "<dl><dt>First time</dt><dd>{0}</dd><dt>Last time</dt><dd>{1}</dd><dt>Lane</dt><dd>{2}</dd>"
+        '<dt>Jobs at once</dt><dd>{3}</dd></dl><input type="hidden" name="from" value="{4}">'
         '<input type="hidden" name="to" value="{5}"><input type="hidden" name="at_once" value="{6}">'
         '<input type="hidden" name="sure" value="1">',
         *(moment(utc_datetime(ms)) for ms in (first_ms, last_ms)),
         short(found.lane),
-        "as that lane allows" if found.definition.group else found.at_once,
+        "as many as the lane allows" if found.definition.group else found.at_once,
         *(utc_datetime(ms).isoformat() for ms in (first_ms, last_ms + 1)),
         found.at_once,
     )

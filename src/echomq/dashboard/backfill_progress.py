@@ -64,14 +64,14 @@ def drawn(visit: Visit, queue: str, progress: Progress) -> Html:
     summary = html(
         '<p class="lead">{}{} left, {:,} running, {}.{}</p>',
         at_least,
-        counted(progress.left, "slot"),
+        counted(progress.left, "run"),
         progress.running,
         link(visit.url("jobs", queue=queue, lane=progress.lane, state="dead"), f"{len(progress.failed):,} failed"),
-        oldest and html(" It has reached {}.", moment(oldest)),
+        oldest and html(" The backfill has reached {}.", moment(oldest)),
     )
     rows = {
         job.id: [link(visit.url("job", queue=queue, id=job.id), moment(job.slot)) + below(job.cause)]
         for job in map(info_of_row, progress.failed[:_SHOWN])
     }
-    failed = table("Failed slots", {"Failed slot": "name"}, rows) if rows else Html()
-    return section("Backfill", summary + failed, link(visit.url("lanes", queue=queue, lane=progress.lane), "Its lane"))
+    failed = table("Failed runs", {"Failed run": "name"}, rows) if rows else Html()
+    return section("Backfill", summary + failed, link(visit.url("lanes", queue=queue, lane=progress.lane), "Show lane"))

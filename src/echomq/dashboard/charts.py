@@ -62,7 +62,7 @@ def spark(rates: Sequence[float], failed: Sequence[float]) -> Html:
     red = (f"M{step * at:.1f} 100h{step:.1f}v-{100 * rate / top:.0f}h-{step:.1f}" for at, rate in enumerate(failed))
     return html(
         '<svg class="spark" viewBox="0 0 100 100" preserveAspectRatio="none" role="img" '
-        'aria-label="Between {:.1f} and {:.1f} jobs a second, and up to {:.1f} failed attempts">'
+        'aria-label="Between {:.1f} and {:.1f} jobs per second, and up to {:.1f} failed attempts">'
         '{}<path class="last" d="{}"/></svg>',
         min(rates),
         max(rates),

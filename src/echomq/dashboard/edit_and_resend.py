@@ -55,13 +55,16 @@ def form(visit: Visit) -> Html:
         by = function.defaults.sends.lane_by
         lane = by and f" If its lane came from the argument {by}, the copy's lane follows that argument."
     return html(
-        "<p>A new job with a new id, with the same queue, lane and priority but in no flow. This one stays as it is."
+        "<p>This sends a new job with a new id and the same queue, lane and priority, outside any flow. The original "
+        "job is not changed."
         "{}{}{}</p><label>"
         '<span>Arguments, as JSON</span><textarea name="call" rows="12" spellcheck="false" autofocus>{}</textarea>'
         "</label>",
         lane,
-        " The copy starts afresh: the steps that this job has recorded run again." if seen.memo_fields else None,
-        " A model's field that was not set stays unset, unless you change its value." if call.unset else None,
+        " The copy starts from the beginning, so it repeats the steps that this job has recorded."
+        if seen.memo_fields
+        else None,
+        " A model field that was not set stays unset, unless you change its value." if call.unset else None,
         _as_json(visit, call),
     )
 
@@ -171,5 +174,7 @@ def _as_json(visit: Visit, call: Envelope) -> str:
 def _original(visit: Visit) -> tuple[Envelope, JobDetails]:
     seen = visit.mq.run(details(visit.mq.queue_name(visit.param("queue")), visit.param("id"), whole=True))
     if (call := editable(visit, seen)) is None:
-        raise InvalidInputError("this job is gone, or its arguments cannot be shown here: send a new one from Python")
+        raise InvalidInputError(
+            "this job no longer exists, or its arguments cannot be shown here: send a new one from Python"
+        )
     return call, seen

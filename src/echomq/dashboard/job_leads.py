@@ -19,7 +19,7 @@ from echomq.identity.text import cut
 from echomq.protocol.composition import or_refusal, together
 from echomq.protocol.errors import InvalidInputError
 
-_KINDS: Final = {"signal": "Waiting for a signal", "sleep": "Sleeping", "gather": "Gathering"}
+_KINDS: Final = {"signal": "Waiting for a signal", "sleep": "Sleeping", "gather": "Gathering children"}
 _MAX_NAMES: Final = 4
 """The most signal, sleep or gather names to list for each of these three kinds of wait.
 
@@ -57,14 +57,14 @@ def waits(visit: Visit, retrying: str) -> Html:
         return Html()
     found = visit.read_in_a_moment(("waits", visit.queue), lambda: reading.waits(queues, shared_reads.SCAN))
     if found is None:
-        return html('<p id="reading" class="lead soft">Counting the waits.</p>')
+        return html('<p id="reading" class="lead soft">Counting the waiting jobs…</p>')
     groups, unfinished = found
     parts = [_kind(visit, kind, names) for kind, names in reading.by_kind(groups).items()]
     if retrying != "0":
         url = visit.here(state="failing", waits_for="", after="")
         parts.insert(0, html('<a class="bad" href="{}">Retrying <b>{}</b></a>', url, retrying))
     if unfinished:
-        parts.append(html('<span class="soft">Only {:,} jobs of each queue were counted.</span>', shared_reads.SCAN))
+        parts.append(html('<span class="soft">Only {:,} jobs per queue were counted.</span>', shared_reads.SCAN))
     return html('<p id="waits" class="lead typed">{}</p>', join(parts, " · ")) if parts else Html()
 
 

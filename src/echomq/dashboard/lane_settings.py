@@ -20,29 +20,37 @@ def question(visit: Visit, name: str) -> tuple[str, Html, str, Html]:
     """Return the form's title, its input field, the label of its main button, and any additional button."""
     if (do := visit.param("do")) == "pause_for-lane":
         text = html(
-            "<p>None of its jobs starts for so long. Then it resumes by itself.</p><label><span>How long, as in 30s, "
+            "<p>No job in this lane will start during the pause. The lane then resumes "
+            "automatically.</p><label><span>Duration, such as 30s, "
             '5m or 1h30m</span><input name="span" required autofocus></label>'
         )
-        return f"Pause {name} for a while", text, "Pause it", Html()
+        return f"Pause {name} temporarily", text, "Pause the lane", Html()
     if do == "limit-lane":
         title, word = f"Limit {name}", "limit"
         text = html(
-            "<p>At most so many of its jobs run at once, over all workers.</p><label><span>Jobs at once</span>"
+            "<p>The maximum number of jobs in this lane that run at once, across all workers.</p><label><span>Jobs at "
+            "once</span>"
             '<input name="limit" type="number" min="1" value="{}" autofocus></label>',
             visit.param("was"),
         )
     else:
         title, word = f"Set the rate of {name}", "rate"
         text = html(
-            "<p>At most so many of its jobs start in any period, over all workers.</p><label><span>Rate, as in 10/s "
+            "<p>The maximum number of jobs in this lane started per period, across all workers.</p><label><span>Rate, "
+            "such as 10/s "
             'or 100/1m</span><input name="rate" value="{}" autofocus></label>',
             visit.param("was"),
         )
     text += html(
-        '<p class="soft">Leave it empty for the {0} in the code, if any. An exempt lane has no {0} at all.</p>',
+        '<p class="soft">Leave this empty to use the {0} set in code, if any. An exempt lane has no {0} at all.</p>',
         word,
     )
-    return title, text, f"Set the {word}", html('<button name="exempt" value="1" formnovalidate>Exempt it</button>')
+    return (
+        title,
+        text,
+        f"Set the {word}",
+        html('<button name="exempt" value="1" formnovalidate>Exempt the lane</button>'),
+    )
 
 
 def change(visit: Visit, queue: str, lane_id: str) -> Call[None]:
@@ -53,5 +61,5 @@ def change(visit: Visit, queue: str, lane_id: str) -> Call[None]:
     if do == "rate-lane":
         return lanes.rate(queue, lane_id, math.inf if exempt else visit.param("rate").strip() or None)
     if not (span_ms := parse_duration("the pause", visit.param("span").strip())):
-        raise InvalidInputError("the pause has no length: give 1ms or more")
+        raise InvalidInputError("the pause must be at least 1ms long")
     return lanes.pause_for(queue, lane_id, span_ms)

@@ -47,7 +47,7 @@ def framed(visit: Visit, page: Page, notes: Html, clock: Html) -> Html:
 </head>
 <body>
 <nav class="side" aria-label="Pages">
-<a class="out" href="#main">Skip to the page</a>
+<a class="out" href="#main">Skip to main content</a>
 <p class="typed">EchoMQ <small>{about}</small></p>
 <ul id="places">{places}</ul>
 {admin}</nav>

@@ -96,7 +96,7 @@ class Visit:
         """Return an integer parameter from the form or the query string, or None if it is empty."""
         text = self.param(name)
         if text and not (text.isdecimal() and len(text) <= 15):
-            raise InvalidInputError(f"{name} is {text!r:.60}: give a whole number, or leave it empty")
+            raise InvalidInputError(f"{name} must be a whole number or empty, not {text!r:.60}")
         return int(text) if text else None
 
     def params(self) -> dict[str, str]:
@@ -174,7 +174,7 @@ class Visit:
         Without this check, an action would keep retrying for the app's whole `patience` period.
         """
         if not self.readings.answers(lambda: self.mq.run(discovery.clock()), _PING_TIMEOUT_S):
-            raise ConnectError("nothing was changed, because the server does not answer: try again when it is back")
+            raise ConnectError("nothing was changed, because the server is not responding: try again when it is back")
 
     def count_queues(self) -> None:
         """Read enough queue names to determine whether there are very many queues, unless that is already known."""

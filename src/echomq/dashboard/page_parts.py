@@ -136,7 +136,7 @@ def table(caption: str, columns: Mapping[str, str], rows: Mapping[T, Sequence[ob
         html(
             '<th scope="col" class="{}"><span class="{}">{}</span></th>',
             kind,
-            "out" * (name in ("Actions", "Pick")),
+            "out" * (name in ("Actions", "Select")),
             name,
         )
         for name, kind in columns.items()
@@ -183,7 +183,7 @@ def tabs(label: str, entries: Iterable[tuple[str, object, bool]]) -> Html:
 def time_tabs(visit: Visit, here: str) -> Html:
     """Return the tabs that switch between the schedule clock and the backoff curve."""
     pictures = {"time": "Schedule clock", "backoff": "Backoff curve"}
-    return tabs("Pictures", ((visit.url(path), name, path == here) for path, name in pictures.items()))
+    return tabs("Charts", ((visit.url(path), name, path == here) for path, name in pictures.items()))
 
 
 def field(visit: Visit, name: str, label: str, suggestions: Sequence[str] = (), style: str = "") -> Html:

@@ -28,12 +28,20 @@ class _Limit(NamedTuple):
 
 
 _LIMITS: Final = {
-    "ceiling": _Limit("Ceiling", "At most so many jobs run at once, over all workers.", "Jobs at once"),
-    "rate": _Limit("Rate", "At most so many jobs start in a period, over all workers.", "Rate, as in 10/s or 100/1m"),
-    "keep_dead": _Limit("Keep dead", "Workers delete the earliest deaths beyond this number.", "Dead jobs to keep"),
-    "keep_dead_for": _Limit("Keep dead for", "Workers delete jobs that died longer ago.", "How long, as in 12h or 7d"),
+    "ceiling": _Limit("Ceiling", "The maximum number of jobs that run at once, across all workers.", "Jobs at once"),
+    "rate": _Limit(
+        "Rate", "The maximum number of jobs started per period, across all workers.", "Rate, such as 10/s or 100/1m"
+    ),
+    "keep_dead": _Limit(
+        "Keep dead", "The maximum number of dead jobs to keep. Workers delete the oldest first.", "Dead jobs to keep"
+    ),
+    "keep_dead_for": _Limit(
+        "Keep dead for", "How long dead jobs are kept before workers delete them.", "Duration, such as 12h or 7d"
+    ),
     "keep_completed": _Limit(
-        "Keep completed", "Of completed jobs beyond this number, only the results stay.", "Completed jobs to list"
+        "Keep completed",
+        "The maximum number of completed jobs to list. The rest keep only their results.",
+        "Completed jobs to list",
     ),
 }
 """The limits that can be edited, keyed by their names in `QueueInfo` and `Queue.set`."""
@@ -58,7 +66,7 @@ def question(visit: Visit) -> tuple[str, Html]:
     limit = _LIMITS[setting]
     return f"{limit.name}, for queue {short(queue)}", html(
         '<p>{}</p><label><span>{}</span><input name="value" value="{}" autofocus></label>'
-        '<p class="soft">Leave it empty for no limit.</p>',
+        '<p class="soft">Leave this empty for no limit.</p>',
         limit.meaning,
         limit.field,
         _format_value(getattr(visit.mq.run(queue_info(queue)), setting)),
@@ -80,7 +88,7 @@ def warning(visit: Visit) -> tuple[str, Html] | None:
     )
     if setting == "keep_completed" and isinstance(value, int):
         text = html(
-            "<p>Queue {} lists {}. With this limit, those closest to expiry keep only their results.</p>{}",
+            "<p>Queue {} lists {}. With this limit, those closest to expiry will keep only their results.</p>{}",
             short(queue),
             counted(seen.completed_kept, "completed job"),
             sure,
@@ -92,7 +100,8 @@ def warning(visit: Visit) -> tuple[str, Html] | None:
         return None
     is_exact = new.keep_dead_for_ms is None or seen.dead <= shared_reads.SCAN
     return ("" if is_exact else "up to ") + counted(count, "dead job"), html(
-        "<p>Queue {} has {}. With this limit, workers delete the oldest for good, with their arguments, errors and "
+        "<p>Queue {} has {}. With this limit, workers will permanently delete the oldest, with their arguments, errors "
+        "and "
         "logs.</p>{}",
         short(queue),
         counted(seen.dead, "dead job"),
@@ -109,20 +118,20 @@ def change(visit: Visit) -> None:
 
 def _queue_and_setting(visit: Visit) -> tuple[str, str]:
     if (setting := visit.param("setting")) not in _LIMITS:
-        raise InvalidInputError(f"there is no setting {setting!r:.60}; there are: {', '.join(_LIMITS)}")
+        raise InvalidInputError(f"unknown setting {setting!r:.60}; the settings are: {', '.join(_LIMITS)}")
     return visit.mq.queue_name(visit.param("queue")), setting
 
 
 def _value(visit: Visit) -> int | str | timedelta | None:
     if not visit.values("value"):
-        raise InvalidInputError("the value is missing: give one, or an empty one for no limit")
+        raise InvalidInputError("the parameter value is missing: pass a limit, or an empty value for no limit")
     text, setting = visit.param("value").strip(), visit.param("setting")
     if text in ("", "none"):
         return None
     if setting == "keep_dead_for":
-        return parse_duration("the time", text.replace(" ", "")) * MS
+        return parse_duration("the value", text.replace(" ", "")) * MS
     if setting != "rate" and not (text.isdecimal() and len(text) <= 15):
-        raise InvalidInputError(f"{text!r:.60} is no whole number: give one, or leave it empty for no limit")
+        raise InvalidInputError(f"the limit must be a whole number, or empty for no limit, not {text!r:.60}")
     return text if setting == "rate" else int(text)
 
 

@@ -16,7 +16,9 @@ from echomq.identity.text import counted
 from echomq.identity.times import MS
 from echomq.protocol.call import Plan
 
-STILL_READING: Final = html('<p class="empty" id="reading">Still reading the history of many job names.</p>')
+STILL_READING: Final = html(
+    '<p class="empty" id="reading">Still reading the history, because there are many job names.</p>'
+)
 
 _MANY_NAMES: Final = 100
 """With more job names than this, a page does not wait for the history to be read."""
@@ -27,9 +29,9 @@ _COLUMNS: Final = {
     "Failed attempts": "n m",
     "Dead": "n m",
     "Per minute": "n w",
-    "Wait": "n",
+    "Mean wait": "n",
     "Longest wait": "n w",
-    "Run": "n",
+    "Mean run": "n",
     "Longest run": "n w",
 }
 
@@ -73,7 +75,7 @@ def _section(visit: Visit, title: str, period: str, found: Sequence[Summary] | N
     if found:
         body = _charts(found[0].total, period) + more + _over_time(found[0].total, period)
     else:
-        body = STILL_READING if found is None else empty(f"No run was recorded in the last {period}.")
+        body = STILL_READING if found is None else empty(f"No runs were recorded in the last {period}.")
     return html('<div id="runs">{}</div>', page_parts.section(title, page_parts.tabs("Periods", periods) + body, aside))
 
 
@@ -126,7 +128,7 @@ def _by_name(visit: Visit, summary: Summary) -> Html:
     busiest = sorted(summary.by_name.items(), key=lambda item: -item[1].completed - item[1].failed)
     shown, pager = page_parts.paged(visit, busiest)
     rows = {name: [link(_here(visit, name=name), short(name)), *_numbers(runs)] for name, runs in shown}
-    return page_parts.table("Runs by job name, the most first", {"Job": "name", **_COLUMNS}, rows) + pager
+    return page_parts.table("Runs by job name, busiest first", {"Job": "name", **_COLUMNS}, rows) + pager
 
 
 def _over_time(runs: JobHistory, period: str) -> Html:
@@ -136,7 +138,7 @@ def _over_time(runs: JobHistory, period: str) -> Html:
         if point.completed or point.failed
     }
     table = page_parts.table("Runs over time", {"From": "name", **_COLUMNS}, rows)
-    return html('<details id="over-time"><summary>Each {} as a table</summary>{}</details>', _STEPS[period], table)
+    return html('<details id="over-time"><summary>Show each {} in a table</summary>{}</details>', _STEPS[period], table)
 
 
 def _numbers(point: HistoryPoint) -> list[object]:

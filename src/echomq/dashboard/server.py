@@ -44,7 +44,7 @@ def local_only(inner: WSGIApplication) -> WSGIApplication:
         ends = environ.get("REMOTE_ADDR", ""), host_name(environ.get("HTTP_HOST", ""))
         if all(map(is_loopback, ends)) and _PROXY_HEADERS.isdisjoint(environ):
             return inner(environ, start_response)
-        sentence = "This dashboard serves its own machine only: open it as localhost, or start it with --password-file."
+        sentence = "This dashboard accepts only local requests: open it at localhost, or start it with --password-file."
         return send(refused(403, sentence), environ, start_response)
 
     return application
@@ -58,9 +58,9 @@ def with_password(inner: WSGIApplication, password: bytes) -> WSGIApplication:
         if given and hmac.compare_digest(given, password):
             return inner(environ | {"REMOTE_USER": user.decode(errors="replace")}, start_response)
         if given:
-            log.warning("a wrong password came from %s", environ.get("REMOTE_ADDR"))
+            log.warning("refused a dashboard login from %s: wrong password", environ.get("REMOTE_ADDR"))
         challenge = {"WWW-Authenticate": 'Basic realm="EchoMQ", charset="UTF-8"'}
-        return send(refused(401, "Give your name and the dashboard's password.", challenge), environ, start_response)
+        return send(refused(401, "Enter your name and the dashboard's password.", challenge), environ, start_response)
 
     return application
 
@@ -108,7 +108,7 @@ def serving(application: WSGIApplication, host: str = "127.0.0.1", port: int = 0
         server = _Server(host, port)
     except (OSError, TypeError) as error:  # TypeError: a name that cannot be encoded
         raise EchoMQError(
-            f"cannot listen on {host!r:.200}, port {port}: {error}; give another --port or --host"
+            f"could not listen on {host!r:.200}, port {port}: {error}; pass a different --port or --host"
         ) from error
     with server:
         server.set_app(application)

@@ -21,8 +21,11 @@ def form(visit: Visit, mistake: str | None = None) -> Html:
     found = _sending(visit)
     parts = (
         mistake and note("Nothing was sent.", sentence(mistake)),
-        found.unchecked and note("Unchecked.", found.unchecked, bad=False),
-        html("<p>Only the first value counts. {}</p>", found.not_awaited or "The job goes on with it at once."),
+        found.unchecked and note("Unknown type.", found.unchecked, bad=False),
+        html(
+            "<p>A job accepts only the first value sent for a signal. {}</p>",
+            found.not_awaited or "The job will continue with this value immediately.",
+        ),
         html("<p>Type: <code>{}</code></p>", cut(found.type_words, 600)) if found.is_checked else None,
     )
     return join(parts) + html(

@@ -53,19 +53,19 @@ class Site:
                 clock = html("{}, by the server's clock", moment(instant(visit.now_ms)))
                 page = page or (_page_or_preview(visit, path) if path in PAGES else actions.ask(visit))
         except StillReadingError:
-            waiting = empty("Still reading from the server. This page appears as soon as that is done.")
+            waiting = empty("Still reading from the server. The page will appear when it is ready.")
             page = Page(path.removesuffix("-info").capitalize() or "Overview", waiting, live=False, placeholder=True)
         except InvalidInputError as error:
-            page = _problem(400, "That cannot be done", error)
+            page = _problem(400, "Invalid request", error)
         except AWAY as error:
-            page = _problem(503, "No answer from the server", error, live=path in PAGES)
+            page = _problem(503, "No response from the server", error, live=path in PAGES)
         except EchoMQError as error:
-            page = _problem(502, "The server has refused", error, live=path in PAGES)
+            page = _problem(502, "The server refused the request", error, live=path in PAGES)
         notes, age = actions.said(visit), timedelta(seconds=int(time.monotonic() - visit.read_at))
         if (away_since := self._readings.away_since) is not None:
             since = datetime.now(UTC) - timedelta(seconds=time.monotonic() - away_since)
             old = f" These numbers are {duration(age)} old." if page.status == 200 else ""
-            notes += note("The server is away.", html("It has not answered since {}.{}", moment(since), old))
+            notes += note("The server is unreachable.", html("It has not responded since {}.{}", moment(since), old))
         elif page.status == 200 and visit.outdated and not page.placeholder:
             old = f"These numbers are up to {duration(age)} old, and may not show the latest changes."
             notes += html('<div id="reading">{}</div>', note("Still reading from the server.", old, bad=False))
@@ -100,7 +100,9 @@ def _page_or_preview(visit: Visit, path: str) -> Page:
         if not visit.hurried:
             raise
     preview = visit.as_preview()
-    covers = f"So far this page covers only {counted(len(preview.queues()), 'queue')}. The rest follows by itself."
+    covers = (
+        f"So far this page covers only {counted(len(preview.queues()), 'queue')}. The others will appear automatically."
+    )
     page = PAGES[path](preview)
     body = note("Still reading from the server.", covers, bad=False) + page.body
     return replace(page, body=body, live=False, placeholder=True)
@@ -111,9 +113,9 @@ def _refusal(request: Request, path: str) -> Page | None:
     if not changes and path not in PAGES:
         return _problem(404, "Not found", "there is no such page")
     if changes and not request.may_write:
-        return _problem(403, "Read-only", "you may look, but not change anything")
+        return _problem(403, "Read-only", "you have read-only access to this dashboard")
     if request.method not in (("POST",) if changes else ("GET", "HEAD")):
-        return _problem(405, "Wrong method", "pages are read with GET, and changes are made with POST")
+        return _problem(405, "Method not allowed", "pages are read with GET, and changes are made with POST")
     return None
 
 

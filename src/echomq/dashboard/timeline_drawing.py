@@ -38,10 +38,10 @@ def drawing(visit: Visit, spans: Sequence[SpanInfo], entries: Sequence[Recorded]
     if hidden:
         rows.insert(_FIRST, html("<li>{}</li>", link(visit.here(all=1), f"Show {hidden:,} more")))
     return html(
-        '<p class="axis soft"><span>From {}</span> <span>{} in all{}</span></p><ol class="steps">{}</ol>',
+        '<p class="axis soft"><span>From {}</span> <span>{} in total{}</span></p><ol class="steps">{}</ol>',
         moment(spans[0].start or spans[0].end),
         duration(axis.length),
-        "; dotted waits are drawn shorter" if axis.folds else "",
+        "; dotted waits are not to scale" if axis.folds else "",
         join(rows),
     )
 

@@ -48,7 +48,7 @@ def _answer(control: AccessControl, allow: Allow, environ: WSGIEnvironment) -> A
         return refusal
     form = _body(environ) if method == "POST" else b""
     if form is None:
-        return refused(400, "Nothing was changed: the form is cut short, or its length is unknown.")
+        return refused(400, "Nothing was changed: the form is incomplete, or its length is unknown.")
     # WSGI gives the bytes of a URL as Latin-1.
     prefix, path, query = (
         environ.get(key, "").encode("latin-1") for key in ("SCRIPT_NAME", "PATH_INFO", "QUERY_STRING")

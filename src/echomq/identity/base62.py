@@ -23,9 +23,9 @@ _VALUES: Final = bytes.maketrans(ALPHABET.encode(), bytes(range(len(ALPHABET))))
 def encode(number: int) -> str:
     """Encode `number` as 11 characters. Raises `IdError` unless it is an int in 0 .. 2^63 - 1."""
     if not isinstance(number, int) or isinstance(number, bool):
-        raise IdError(f"base62 takes an int, not {type(number).__name__}: {number!r}")
+        raise IdError(f"a number to encode in base62 must be an int, not {type(number).__name__}: {number!r}")
     if not 0 <= number < LIMIT:
-        raise IdError(f"base62 takes 0 to 2^63 - 1, not {number}")
+        raise IdError(f"a number to encode in base62 must be from 0 to 2^63 - 1, not {number}")
     number, f = divmod(number, PAIR)
     number, e = divmod(number, PAIR)
     number, d = divmod(number, PAIR)

@@ -42,7 +42,7 @@ class BrandedId:
 def check_namespace(namespace: str) -> str:
     """Return `namespace` if it is exactly three letters A-Z, or raise `IdError`."""
     if not isinstance(namespace, str) or _NAMESPACE(namespace) is None:
-        raise IdError(f"namespace {namespace!r} is not allowed: exactly three letters A-Z")
+        raise IdError(f"namespace must be exactly three letters A-Z, not {namespace!r}")
     return namespace
 
 
@@ -55,21 +55,22 @@ def _invalid_id_error(text: object, namespace: str = "") -> IdError:
     """Build the error that explains why `text` is not an id, or not one in `namespace`."""
     kind = f"{namespace} id" if namespace else "branded id"
     allowed = (
-        f"{namespace or 'three letters A-Z'} and 11 characters of 0-9A-Za-z not above {base62.LAST}, {LENGTH} in all"
+        f"{namespace or 'three letters A-Z'} followed by 11 characters from 0-9A-Za-z (at most {base62.LAST}), "
+        f"{LENGTH} in total"
     )
     if not isinstance(text, str):
-        return IdError(f"{kind} must be str, not {type(text).__name__}: {text!r}; allowed is {allowed}")
+        return IdError(f"{kind} must be str, not {type(text).__name__}: {text!r}; expected {allowed}")
     if len(text) != LENGTH:
         why = f"has {counted(len(text), 'character')}"
     elif _NAMESPACE(text[:3]) is None:
         why = f"begins with {text[:3]!r}"
     elif _ANY(text) is None:
-        why = "holds a character outside 0-9A-Za-z"
+        why = "contains a character outside 0-9A-Za-z"
     elif namespace and text[:3] != namespace:
-        why = f"is of another kind, {text[:3]}"
+        why = f"has the namespace {text[:3]}"
     else:
-        why = "stands for 2^63 or more"
-    return IdError(f"{text!r} is not a {kind}: it {why}; allowed is {allowed}")
+        why = "encodes a number of 2^63 or more"
+    return IdError(f"{text!r} is not a {kind}: it {why}; expected {allowed}")
 
 
 def check(text: str) -> str:

@@ -16,10 +16,12 @@ _WRITTEN: Final = re.compile(
     re.ASCII,
 )
 _DAY_LAST: Final = re.compile(r"^(\d.*?) (?:on )?([a-z]+day|tomorrow)$")
-_PAST_FORMS: Final = "write a span such as 12h, or a time: 18:00, yesterday, 'monday 9:00', '2027-01-04 9:00'"
+_PAST_FORMS: Final = (
+    "write a duration such as 12h, or a time such as 18:00, yesterday, 'monday 9:00', '2027-01-04 9:00'"
+)
 _SPAN: Final = re.compile(r"(?:in |\+)\d.*|(?:\d+[smhdw])+")
 _FORMS: Final = "write it as 18:00, 'tomorrow 9:00', 'monday 9:00', '2027-01-04 9:00' or 2027-01-04T09:00+01:00"
-_FLAG_FORMS: Final = f"{_FORMS}, and name its zone with --tz"
+_FLAG_FORMS: Final = f"{_FORMS}, and set the time zone with --tz"
 
 
 def is_span(text: str) -> bool:
@@ -39,7 +41,7 @@ def parse_instant(option: str, text: str, now: datetime, *, day_at: time = time.
     if words == "now":
         return now.astimezone(UTC)
     if option == "--at" and _SPAN.fullmatch(words):
-        raise InvalidInputError(f"{given} is not a time but a span: for a delay use --after 5m, or {_FLAG_FORMS}")
+        raise InvalidInputError(f"{given} is a duration, not a time: use --after 5m for a delay, or {_FLAG_FORMS}")
     found = _WRITTEN.fullmatch(_DAY_LAST.sub(r"\2 \1", re.sub(r"\bnoon\b", "12:00", words)))
     if not words or found is None:
         raise InvalidInputError(f"{given} is not a time: {forms}")
@@ -60,8 +62,8 @@ def parse_instant(option: str, text: str, now: datetime, *, day_at: time = time.
         raise InvalidInputError(f"{given} is not a time ({error}): {forms}") from None
     if first != second and found["hour"] is not None:
         earlier, later = (reading.astimezone(zone).isoformat() for reading in sorted((first, second)))
-        why = "comes twice" if first < second else "does not exist"
-        raise InvalidInputError(f"{given} {why} in {zone}, where the clocks change then: write {earlier} or {later}")
+        why = "occurs twice" if first < second else "does not exist"
+        raise InvalidInputError(f"{given} {why} in {zone}, because the clocks change then: write {earlier} or {later}")
     return first
 
 
@@ -69,7 +71,7 @@ def _time_of(found: re.Match[str]) -> time:
     hour = int(found["hour"])
     if found["half"]:
         if not 1 <= hour <= 12:
-            raise ValueError("with am or pm, the hour is 1 to 12")
+            raise ValueError("with am or pm, the hour must be from 1 to 12")
         hour = hour % 12 + 12 * (found["half"] == "pm")
     offset = found["offset"] or ""
     return time.fromisoformat(f"{hour:02}{found['rest'] or ':00'}{'Z' if offset.isalpha() else offset}")

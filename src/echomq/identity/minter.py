@@ -93,7 +93,7 @@ class Minter:
         """Return `n` new ids in increasing order, as if minted at the same instant."""
         check_namespace(namespace)
         if not isinstance(n, int) or isinstance(n, bool) or n < 0:
-            raise IdError(f"cannot mint {n!r} ids: an int of 0 or more is allowed")
+            raise IdError(f"the number of ids must be an int of 0 or more, not {n!r}")
         out: list[str] = []
         notice_fork()
         with self._lock:
@@ -129,7 +129,9 @@ class Minter:
             size = PAIR - low
         end = self._next_tick = tick + size
         if end > _TICK_LIMIT:
-            raise IdError("no more ids: the clock is past the year 2093, beyond 41 bits of milliseconds")
+            raise IdError(
+                "cannot generate an id: the clock is past the year 2093, the limit of an id's 41-bit timestamp"
+            )
         head = base62.encode(number)[:-2]
         run: Iterator[str] = map(add, repeat(head), map(getitem, repeat(PAIRS), range(low, low + size)))
         text = next(run)

@@ -31,7 +31,7 @@ def check_node(node: int) -> int:
     if not isinstance(node, int) or isinstance(node, bool):
         raise IdError(f"node must be an int, not {type(node).__name__}: {node!r}")
     if not 0 <= node <= MAX_NODE:
-        raise IdError(f"node {node} is out of range: 0 to {MAX_NODE} are allowed")
+        raise IdError(f"node must be from 0 to {MAX_NODE}, not {node}")
     return node
 
 

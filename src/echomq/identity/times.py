@@ -77,7 +77,7 @@ def parse_duration(what: str, text: str) -> int:
         raise InvalidInputError(f"{what} {text!r:.100} is not a duration: write it as 500ms, 90s, 15m, 2h, 7d or 1d12h")
     total = sum(float(number) * _UNITS[unit] for number, unit in _PART.findall(text))
     if total > MAX_MS:
-        raise InvalidInputError(f"{what} {text!r:.100} is too long: at most {MAX_MS} ms")
+        raise InvalidInputError(f"{what} {text!r:.100} is too long: the maximum is {MAX_MS} ms")
     return round(total)
 
 
@@ -90,16 +90,18 @@ def parse_rate(text: str, what: str = "--rate") -> tuple[int, int] | None:
     if not slash or not (digits := re.fullmatch("0*([1-9][0-9]*)", number)):
         raise InvalidInputError(f"{given} is not a rate: write it as 10/s, 100/1m or 5000/1h, or none for no limit")
     if float(digits[1]) > MAX_MS:  # compare as a float, because `int` rejects a string of thousands of digits
-        raise InvalidInputError(f"{given} has too many jobs: at most {MAX_MS}, or none for no limit")
+        raise InvalidInputError(f"{given} allows too many jobs: the maximum is {MAX_MS}; use none for no limit")
     period = re.sub("(?<=[0-9]) (?=[a-z])", "", _UNIT_WORD.sub(_short_unit, written))
     period = period if period[:1].isdigit() else f"1{period}"
     if not _DURATION.fullmatch(period):
-        raise InvalidInputError(f"{given}: {written!r:.100} is not a duration: write it as in 10/s, 100/1m or 10/500ms")
+        raise InvalidInputError(
+            f"{given}: {written!r:.100} is not a duration: write the rate as 10/s, 100/1m or 10/500ms"
+        )
     period_ms = parse_duration(f"the period of {what}", period)
     if period_ms < 1:
-        raise InvalidInputError(f"{given} has too short a period: at least 1ms")
+        raise InvalidInputError(f"{given} must have a period of at least 1ms")
     if period_ms > MAX_PERIOD_MS:
-        raise InvalidInputError(f"{given} has too long a period: at most {MAX_PERIOD_MS}ms")
+        raise InvalidInputError(f"{given} must have a period of at most {MAX_PERIOD_MS}ms")
     return int(digits[1]), period_ms
 
 

@@ -51,8 +51,9 @@ def unfolded(text: str) -> str:
     _, *events = re.split(r"(?im)^BEGIN:VEVENT\s*$", re.sub(r"\n[ \t]", "", text))
     if len(events) != 1:
         raise InvalidInputError(
-            f"the calendar has {len(events)} events, counting each moved occurrence: give one, from BEGIN:VEVENT to "
-            "END:VEVENT, with no line indented more than the first unless it continues the one before"
+            f"the calendar has {len(events)} events, counting each moved occurrence: pass exactly one, from "
+            "BEGIN:VEVENT to END:VEVENT, and indent a line further than the first only if it continues the previous "
+            "line"
         )
     lines = [line for line in re.split(r"(?im)^END:VEVENT", events[0])[0].split("\n") if _TIMING.match(line)]
     if not any(line.upper().startswith("RRULE") for line in lines):
@@ -83,7 +84,7 @@ def _moment(text: str, tz: str | None) -> date:
         moment = datetime.fromisoformat(text)
     except ValueError:
         raise InvalidInputError(
-            f"RRULE has {text!r:.80} as an EXDATE: a day or a time, as in 20271224 or 20271224T090000"
+            f"EXDATE must be a date or a time, such as 20271224 or 20271224T090000, not {text!r:.80}"
         ) from None
     if "T" not in text:
         return moment.date()
@@ -108,7 +109,7 @@ def days_off(rule: RecurrenceRule, tz: tzinfo, exdates: Iterable[date]) -> list[
                 days.append(date_of(day))
             elif times & seconds:
                 raise InvalidInputError(
-                    f"an EXDATE leaves out only some of the {len(times)} runs of {date_of(day)}, but a schedule can "
-                    "only leave out a whole day: name each of them, or remove that EXDATE"
+                    f"an EXDATE excludes only some of the {len(times)} runs on {date_of(day)}, but a schedule can "
+                    "exclude only whole days: list all the runs on that day, or remove that EXDATE"
                 )
     return days

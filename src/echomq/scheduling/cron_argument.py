@@ -45,12 +45,12 @@ class TypedLines:
         if line is None:
             return None
         if len(self.lines) > 1:
-            raise InvalidInputError(f"{line!r:.80} is a period and cannot be in a list: make it a schedule of its own")
+            raise InvalidInputError(f"{line!r:.80} cannot be in a list of cron lines: make it a separate schedule")
         span = line[len("@every") :]
         if not span or _SPAN_PART.sub("", span):
             raise InvalidInputError(
-                f"cron line {line!r:.80} needs a span in {', '.join(_UNITS_S)}, as in '@every 5m' or '@every 1h30m'; "
-                "or use every(minutes=5)"
+                f"cron line {line!r:.80} needs a duration in {', '.join(_UNITS_S)}, as in '@every 5m' or "
+                "'@every 1h30m'; or use every(minutes=5)"
             )
         return sum(float(number) * _UNITS_S[unit] for number, unit in _SPAN_PART.findall(span))
 
@@ -65,8 +65,8 @@ class TypedLines:
             return []
         if SEPARATOR in stored or not is_rule(stored):
             raise InvalidInputError(
-                "an EXDATE belongs to one RRULE, but a schedule's days off hold for all its lines: give the rule a "
-                "schedule of its own, or name the days as exclude=[date(2026, 12, 24), ...]"
+                "an EXDATE belongs to one RRULE, but a schedule's exclusions apply to all its lines: make the rule a "
+                "separate schedule, or pass the days as exclude=[date(2026, 12, 24), ...]"
             )
         return days_off(recurrence_rule(stored), zone(tz), self.exdates)
 
@@ -91,13 +91,14 @@ def typed_lines(given: object, tz: str | None) -> TypedLines:
             line, named, left_out = _without_zone(raw_line)
             if named and tz and named != tz:
                 raise InvalidInputError(
-                    f"cron line {text!r:.200} names the zone {named}, but its schedule has {tz}: give one zone, as tz="
+                    f"cron line {text!r:.200} uses the time zone {named}, but its schedule uses {tz}: set only one "
+                    "time zone, with tz="
                 )
             lines.append(line)
             exdates += left_out
             tz = tz or named
     if not lines:
-        raise InvalidInputError("the list of cron lines is empty: give one or more, as in ['0 9 * * mon-fri']")
+        raise InvalidInputError("the list of cron lines is empty: pass at least one, as in ['0 9 * * mon-fri']")
     return TypedLines(tuple(lines), tz, tuple(exdates))
 
 
@@ -119,7 +120,7 @@ def _without_zone(line: str) -> CalendarRule:
     rule = calendar_rule(line[match.end() :] if match else line)
     if named := (match[1].strip(_QUOTES) if match else rule.tz):
         if rule.tz not in (None, named):
-            raise InvalidInputError(f"cron line {line!r:.200} names two zones, {named} and {rule.tz}: give one")
+            raise InvalidInputError(f"cron line {line!r:.200} names two time zones, {named} and {rule.tz}: remove one")
         return rule._replace(tz=named)
     line, in_utc = _UTC_START.subn(r"\1", rule.line)
     return rule._replace(line=line, tz="UTC" if in_utc else None)
@@ -138,7 +139,8 @@ def _stored_rule(typed: str, tz: tzinfo, start_ms: int | None) -> str:
     last_ms = slots.after((rule.start - DAY) * 1_000 if start_ms is None else start_ms - 1)
     if last_ms is None:
         raise InvalidInputError(
-            f"RRULE {typed!r:.200} never comes: no time from its start on fits all of its parts; leave one out"
+            f"RRULE {typed!r:.200} would never run: no time from its start onwards matches all of its parts; remove "
+            "one of them"
         )
     if rule.count is None:
         return line
@@ -156,4 +158,4 @@ def _rule_time(at_ms: int, tz: tzinfo) -> str:
     try:
         return f"{utc_datetime(at_ms).astimezone(tz):%Y%m%dT%H%M%S}"
     except OverflowError:
-        raise InvalidInputError("the start of an RRULE lies beyond the year 9999: give an earlier one") from None
+        raise InvalidInputError("the start of the RRULE is after the year 9999: use an earlier start") from None

@@ -72,7 +72,7 @@ def cron_line(line: str) -> CronLine:
     fields = six_fields(line)
     values = [field_values(index, field) for index, field in enumerate(fields[:6])]
     if len(fields) != 6 or not all(values):
-        raise InvalidInputError(f"cron line {line!r:.200} cannot be read")
+        raise InvalidInputError(f"cron line {line!r:.200} cannot be parsed")
     follows_clock = fields[MINUTE].startswith("*") or fields[HOUR].startswith("*")
     return CronLine(_times(*values[:3]), fields[DAY_OF_MONTH], values[MONTH], fields[WEEKDAY], follows_clock)
 

@@ -95,7 +95,7 @@ def parse_new_cron(text: str) -> str:
         for step in map(int, _STEP.findall(_RANGE_OF_ONE.sub("", field))):
             if step > (most := len(kind.values)):
                 raise InvalidInputError(
-                    f"cron line {text.strip()!r:.200} has {field!r:.80} as its {kind.name}: a step is from 1 to "
+                    f"cron line {text.strip()!r:.200} has {field!r:.80} as its {kind.name}: a step must be from 1 to "
                     f"{most}, as in */{most}; for a longer period use {kind.period.format(step)}"
                 )
     return line
@@ -114,20 +114,20 @@ def _expanded(text: str) -> str:
     if alias := _ALIASES.get(line.lower()):
         return alias
     if line.lower() == "@reboot":
-        why = "names no time: to run something when a worker starts, use @mq.on_startup"
+        why = "is not supported: to run something when a worker starts, use @mq.on_startup"
     elif line.startswith("@"):
-        why = f"is none of {', '.join(_ALIASES)}, @every 5m"
+        why = f"is not a known alias: use {', '.join(_ALIASES)} or @every 5m"
     elif len(fields) in (5, 6):
         return line
     elif daily := daily_line(line):
-        why = f'is a time of day: to run then every day, write cron("{daily}")'
+        why = f'is a time of day: to run daily at that time, write cron("{daily}")'
     else:
         why = (
-            f"has {len(fields)} fields; it takes five (minute, hour, day of the month, month, weekday) as in "
-            "'30 2 * * *', or six with seconds in front"
+            f"has {len(fields)} fields; expected five (minute, hour, day of the month, month, weekday) as in "
+            "'30 2 * * *', or six with the seconds first"
         )
         if len(fields) > 6:
-            why += "; leave out a command or a year (start= and end= limit the years)"
+            why += "; remove any command or year (start= and end= limit the years)"
         else:
             why += f", or an RRULE, @every 5m or one of {', '.join(_ALIASES)}"
     raise InvalidInputError(f"cron line {text!r:.200} {why}")
@@ -144,7 +144,8 @@ def _checked(text: str, fields: list[str]) -> str:
     line = _RANGE_OF_ONE.sub(r"\1", " ".join(fields))
     if cron_line(line).first_day(0) is None:
         raise InvalidInputError(
-            f"cron line {text!r:.200} never comes: no month of those has such a day; L is the last day of each month"
+            f"cron line {text!r:.200} would never run: that day does not occur in those months; use L for the last day "
+            "of each month"
         )
     return line
 
@@ -152,12 +153,12 @@ def _checked(text: str, fields: list[str]) -> str:
 def _wrong_field(text: str, index: int) -> InvalidInputError:
     field, hint = six_fields(text)[index], _FIELDS[index].allowed
     if re.search(r"\b[HR]\b|~", field.upper()):
-        hint += "; to spread the runs, write a fixed time and give jitter=, in seconds"
+        hint += "; to spread the runs, write a fixed time and pass jitter=, in seconds"
     elif "?" in field:
-        hint += "; write * for any"
+        hint += "; write * for any value"
     if len(text.split()) == 6:
-        hint += " (six fields begin with the second, and have no year or command)"
-    return InvalidInputError(f"cron line {text!r:.200} has {field!r:.80} as its {_FIELDS[index].name}: {hint}")
+        hint += " (a line with six fields starts with the seconds, and has no year or command)"
+    return InvalidInputError(f"cron line {text!r:.200} has {field!r:.80} as its {_FIELDS[index].name}: expected {hint}")
 
 
 @lru_cache(maxsize=1_024)

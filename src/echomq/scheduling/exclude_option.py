@@ -27,7 +27,7 @@ Calendar: TypeAlias = Callable[[date], object]
 
 _FORMS: Final = (
     "a date, a pair (first day, last day), a cron line such as '* * * * sat,sun' or '* 22-5 * * *', a calendar that "
-    "can say `day in it`, a function of a day, or a list of these"
+    "supports `day in calendar`, a function that takes a date, or a list of these"
 )
 _LISTS: Final[tuple[type, ...]] = (list, tuple, set, frozenset, dict)
 """The collection types whose items are read as a list of exclusions.
@@ -74,7 +74,7 @@ def with_calendars(stored: str, calendars: Sequence[Calendar], at_ms: int) -> st
                 bits |= _bits_of(tuple(calendar.days), ordinals)
     except Exception as error:
         raise InvalidInputError(
-            f"exclude was asked about {day!r} and raised {error!r:.200}: it must say True or False for each day from "
+            f"exclude raised {error!r:.200} when checking {day!r}: it must return True or False for each day from "
             "last month until two years ahead"
         ) from error
     return SEPARATOR.join(filter(None, (stored, f"{first}:{bits:x}")))
@@ -117,8 +117,8 @@ def _span(item: object) -> tuple[int, int] | None:
         return None
     if first > last:
         raise InvalidInputError(
-            f"exclude has the days from {date_of(first)} to {date_of(last)}, which go backwards: exchange them, or "
-            "put them in a list if two single days are meant"
+            f"the range from {date_of(first)} to {date_of(last)} in exclude ends before it starts: swap the dates, or "
+            "put them in a list if you mean two separate days"
         )
     return first, last
 
@@ -126,7 +126,8 @@ def _span(item: object) -> tuple[int, int] | None:
 def _day(item: object) -> int | None:
     if isinstance(item, (datetime, time)):
         raise InvalidInputError(
-            f"exclude takes days, and {item.isoformat()} has a time: give a .date(), or hours as in '* 22-5 * * *'"
+            f"exclude takes dates, but {item.isoformat()} has a time: pass a .date(), or exclude hours with a cron "
+            "line such as '* 22-5 * * *'"
         )
     if isinstance(item, str) and re.fullmatch(r"\d{4}-\d\d-\d\d", item):
         return parse_day(item)
@@ -137,20 +138,20 @@ def _line(text: str) -> str:
     """Return an exclusion's cron line with a seconds field. A five-field line excludes the whole minute."""
     line = tidied(within("exclude", text, MAX_CALENDAR))
     if "=" in line or line.lower().startswith("@every") or not (" " in line or line.startswith("@")):
-        raise InvalidInputError(f"exclude takes {_FORMS}, not {text!r:.80}")
+        raise InvalidInputError(f"exclude must be {_FORMS}, not {text!r:.80}")
     second, *fields = six_fields(parse_new_cron(line))
     return " ".join([second if len(line.split()) == 6 else "*", *fields])
 
 
 def _calendar(item: object) -> Calendar:
     if inspect.iscoroutinefunction(item):
-        raise InvalidInputError("exclude cannot await a function: give a plain one, or a list of the days")
+        raise InvalidInputError("exclude cannot be an async function: pass a plain function or a list of dates")
     if isinstance(item, type):
-        raise InvalidInputError(f"exclude takes a calendar, not its class: write {item.__name__}()")
+        raise InvalidInputError(f"exclude must be a calendar instance, not a class: write {item.__name__}()")
     if callable(item):
         return item
     if isinstance(item, (bytes, range)) or not isinstance(item, Container):
-        raise InvalidInputError(f"exclude takes {_FORMS}, not {type(item).__name__}: {item!r:.80}")
+        raise InvalidInputError(f"exclude must be {_FORMS}, not {type(item).__name__}: {item!r:.80}")
     calendar = cast("Collection[date]", item)
     if getattr(calendar.__contains__, "__qualname__", "") == "HolidayBase.__contains__":
         return _Holidays(calendar)

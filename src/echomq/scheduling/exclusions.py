@@ -96,7 +96,7 @@ def parse_day(text: str) -> int:
     try:
         return day_of(date.fromisoformat(text))
     except ValueError:
-        raise InvalidInputError(f"exclude has {text!r}, which is no day: write it as in '2026-12-24'") from None
+        raise InvalidInputError(f"{text!r} in exclude is not a valid date: write a date such as '2026-12-24'") from None
 
 
 def merged(spans: Iterable[tuple[int, int]]) -> tuple[tuple[int, int], ...]:

@@ -27,9 +27,9 @@ def stored_hours(hours: object, days: object, tz: object, exclude: object) -> st
     from echomq.scheduling.exclude_option import parse_exclude, with_calendars  # lazy: reading hours doesn't need it
 
     if not isinstance(hours, str):
-        raise InvalidInputError(f"hours must be a text such as '09:00-17:00', not {hours!r:.80}")
+        raise InvalidInputError(f"hours must be a string such as '09:00-17:00', not {hours!r:.80}")
     if not isinstance(days, str):
-        raise InvalidInputError(f"days must be a text such as 'mon-fri' or 'sat,sun', not {days!r:.80}")
+        raise InvalidInputError(f"days must be a string such as 'mon-fri' or 'sat,sun', not {days!r:.80}")
     typed = _spans(within("hours", hours, MAX_HOURS)), _days(within("days", days, MAX_HOURS))
     days_off, calendars = parse_exclude(exclude)
     if calendars:
@@ -51,14 +51,16 @@ def hours_words(stored: str) -> str:
 def span_of(text: str) -> tuple[int, int]:
     """Parse a span such as `09:00-17:00` into its start and end, in seconds from the midnight before it starts."""
     if (match := _SPAN.fullmatch(text)) is None:
-        hint = "; the days go in days=, as in days='mon-fri'" if text[:2].lower() in _DAY_NAMES else ""
+        hint = "; pass the days separately, as in days='mon-fri'" if text[:2].lower() in _DAY_NAMES else ""
         raise InvalidInputError(
-            f"hours has {text!r:.80}: write two times of the 24-hour clock with their minutes, as in '09:00-17:00', "
+            f"{text!r:.80} in hours is not a valid range: write two 24-hour times with minutes, as in '09:00-17:00', "
             f"'22:00-06:00' or '09:00-12:00,13:00-17:00'{hint}"
         )
     opens, closes = (int(match[at]) * _HOUR + int(match[at + 1]) * 60 for at in (1, 3))
     if opens == closes:
-        raise InvalidInputError(f"hours has {text!r}, which ends as it begins: the whole day is '00:00-24:00'")
+        raise InvalidInputError(
+            f"{text!r} in hours starts and ends at the same time: for the whole day, write '00:00-24:00'"
+        )
     return opens, closes if closes > opens else closes + DAY
 
 
@@ -89,7 +91,7 @@ def _refuse_twelve_hour_clock(text: str, opens: int, closes: int) -> None:
     else:
         return
     raise InvalidInputError(
-        f"hours has {text!r}, which may be of a twelve-hour clock: write {by_day!r} if it is, and {as_typed!r} if not"
+        f"{text!r} in hours looks like 12-hour times: write {by_day!r} if you meant that, or {as_typed!r} if not"
     )
 
 
@@ -108,7 +110,7 @@ def _days(typed: str) -> str:
     except InvalidInputError:
         pass  # raise the error below instead, since the parser's message describes a whole cron line
     raise InvalidInputError(
-        f"days is {typed!r:.80}: write the weekday field of a cron line, as in 'mon-fri', 'sat,sun' or '*'"
+        f"days must be the weekday field of a cron line, such as 'mon-fri', 'sat,sun' or '*', not {typed!r:.80}"
     )
 
 

@@ -24,7 +24,8 @@ def refuse_eventbridge(text: str) -> None:
     weekday = "SAT" if weekday == "L" else _WEEKDAY_NUMBER.sub(_named_from_sunday, weekday)
     years = "" if year == "*" else f", and limit it to {year:.40} with start= and end="
     raise InvalidInputError(
-        f"cron line {text!r:.200} looks like Amazon EventBridge's, which begins with the minute, ends with the year "
+        f"cron line {text!r:.200} looks like Amazon EventBridge syntax, which begins with the minute, ends with the "
+        "year "
         f"and counts weekdays from Sunday: write {' '.join([*times, weekday])!r:.200}{years}"
     )
 
@@ -38,7 +39,7 @@ def check_meaning(text: str, fields: list[str]) -> None:
     *times, day, month, weekday = fields
     if "?" in fields and _WEEKDAY_NUMBER.search(weekday):
         other = "Quartz" if len(fields) == 6 else "EventBridge"
-        doubt = f"cron line {text!r:.200} looks like {other}'s, where weekday 1 is Sunday, but here 1 is Monday"
+        doubt = f"cron line {text!r:.200} looks like {other} syntax, where weekday 1 is Sunday, but here 1 is Monday"
         if len(fields) == 6:
             raise InvalidInputError(f"{doubt}: {_USE_NAMES}")
         _log.warning("%s: %s", doubt, _USE_NAMES)

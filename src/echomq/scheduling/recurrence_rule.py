@@ -206,20 +206,20 @@ def _parts_of(line: str) -> dict[str, str]:
     for part in line.split(";"):
         name, _, value = part.partition("=")
         if name.startswith(("EXDATE", "EXRULE")):
-            raise ValueError("leaves days out: give those as exclude=[date(2026, 12, 24), ...]")
+            raise ValueError("excludes days: pass them as exclude=[date(2026, 12, 24), ...]")
         if name.startswith("RDATE"):
-            raise ValueError("adds single dates (RDATE): leave those out, and send a job for each with job.at(...)")
+            raise ValueError("adds single dates (RDATE): remove them, and send a job for each with job.at(...)")
         if name not in _PARTS:
-            raise ValueError(f"has the unknown part {name!r:.80}: it takes {', '.join(_PARTS)}")
+            raise ValueError(f"has the unknown part {name!r:.80}: the valid parts are {', '.join(_PARTS)}")
         if name in parts:
-            raise ValueError(f"has {name} twice: put commas between values, and several rules in a list")
+            raise ValueError(f"has {name} twice: separate values with commas, and put several rules in a list")
         parts[name] = value
     if parts.get("FREQ") not in _FREQUENCIES:
         raise ValueError(f"needs FREQ= with one of {', '.join(_FREQUENCIES)}")
     if parts.get("WKST", "MO") not in _WEEKDAYS:
-        raise ValueError(f"has a WKST that is none of {', '.join(_WEEKDAYS)}")
+        raise ValueError(f"has an invalid WKST: expected one of {', '.join(_WEEKDAYS)}")
     if "COUNT" in parts and "UNTIL" in parts:
-        raise ValueError("has both COUNT and UNTIL: leave one out")
+        raise ValueError("has both COUNT and UNTIL: remove one of them")
     return parts
 
 
@@ -247,10 +247,10 @@ def _rule_of(parts: dict[str, str]) -> RecurrenceRule:
     if "DTSTART" not in parts:
         if rule.interval > 1 or rule.count:
             raise ValueError(
-                f"needs start=, an aware datetime, to count its {'COUNT' if rule.count else 'INTERVAL'} from"
+                f"has {'COUNT' if rule.count else 'INTERVAL'}, which needs a start: pass an aware datetime as start="
             )
         if filled.days != rule.days:
-            raise ValueError("does not say on which day: add BYDAY=MO or BYMONTHDAY=1, or give start=")
+            raise ValueError("does not specify a day: add BYDAY=MO or BYMONTHDAY=1, or pass start=")
     return filled
 
 
@@ -272,7 +272,7 @@ def _numbers(name: str, text: str) -> tuple[int, ...]:
     for word in words:
         if not re.fullmatch(r"[+-]?[0-9]{1,9}", word) or not least <= int(word) <= most or (least and not int(word)):
             allowed = f"1 to {most}, or -1 for the last" if least < 0 else f"{least} to {most}"
-            raise ValueError(f"has {word!r:.80} as its {name}: {allowed}")
+            raise ValueError(f"has {word!r:.80} as its {name}: expected {allowed}")
     return tuple(sorted(set(map(int, words))))
 
 
@@ -283,7 +283,8 @@ def _weekdays(parts: dict[str, str]) -> tuple[tuple[int, int], ...]:
         match = re.fullmatch(r"([+-]?[1-9][0-9]?)?(..)", word)
         if match is None or match[2] not in _WEEKDAYS or abs(nth := int(match[1] or 0)) > most:
             raise ValueError(
-                f"has {word!r:.80} as its BYDAY: {','.join(_WEEKDAYS)}, and with FREQ=MONTHLY or YEARLY also 1MO for "
+                f"has {word!r:.80} as its BYDAY: expected {','.join(_WEEKDAYS)}, and with FREQ=MONTHLY or YEARLY also "
+                "1MO for "
                 "the first Monday or -1FR for the last Friday"
             )
         found.add((_WEEKDAYS.index(match[2]), nth))
@@ -291,7 +292,7 @@ def _weekdays(parts: dict[str, str]) -> tuple[tuple[int, int], ...]:
 
 
 def _wall_time(name: str, text: str, time_of_day: str) -> int:
-    wrong = ValueError(f"has {text!r:.80} as its {name}: a day or a time, as in 20271231 or 20271231T090000")
+    wrong = ValueError(f"has {text!r:.80} as its {name}: expected a date or a time, as in 20271231 or 20271231T090000")
     if not re.fullmatch(r"[1-9][0-9]{7}(T[0-9]{6})?", text):
         raise wrong
     try:

@@ -138,7 +138,7 @@ def _unknown_zone_message(name: str) -> str:
         offset = timedelta(hours=int(match[2]), minutes=int(match[3] or 0))
         return _offset_message(name, offset if match[1] == "+" else -offset)
     if iana := windows_zone(name.strip()):
-        return f"tz {name!r:.80} is a name of Windows, not an IANA time zone: write {iana!r}"
+        return f"tz {name!r:.80} is a Windows time zone name, not an IANA time zone: write {iana!r}"
     asked = word.lower().replace(" ", "_")
     near = (
         [city for city, words in _ABBREVIATIONS.items() if word in words.split()]

@@ -155,9 +155,9 @@ def test_without_keep_info_the_list_is_empty_and_gives_a_hint(
         assert raw.execute("EXISTS", keys(queue).completed, keys(queue).completed_ends) == 0
         hint = mq.inspect.jobs(state="completed").page().hint or ""
         assert "EchoMQ(keep_info=True, result_ttl=" in hint
-        assert " bytes " in hint
+        assert " more bytes." in hint
         assert (listed(mq), caplog.messages[-1]) == ([], hint)
-        with pytest.raises(StateError, match="takes keep_info=True"):
+        with pytest.raises(StateError, match="because keep_info=True was not set"):
             job.send_again()
         finish(mq, mq.jobs["ship"].enqueue())
         assert mq.inspect.jobs(state="completed", until=timedelta(days=1)).page().hint is None

@@ -47,7 +47,7 @@ def test_inspect_flow_returns_the_whole_flow_from_any_of_its_jobs(jobs):
     waiting = [["pending"], ["awaiting children"] * 3, ["awaiting children"]]
     assert [jobs.levels(each) for each in sent] == [waiting] * 5
     jobs.run(sent.job)
-    failed = [["completed"], ["completed", "completed", "dead"], ["dead, as a child failed"]]
+    failed = [["completed"], ["completed", "completed", "dead"], ["dead: a child failed"]]
     assert [jobs.levels(each) for each in sent] == [failed] * 5
     assert [each.after for each in jobs.parts(sent.job)] == [(), (0,), (0,), (0,), (1, 2, 3)]
     assert [each.job.args for each in jobs.parts(sent.job) if each.has_failed] == [("asia",)]
@@ -106,7 +106,7 @@ def test_long_chain_is_summarized_and_its_error_begins_with_the_root_cause(jobs)
     first = list(sent)[-1]
     assert jobs.levels(sent.job) == [["pending"], ["98 unfinished"], ["awaiting children"]]
     jobs.run(sent.job)
-    assert jobs.levels(first) == [["dead"], ["98 dead"], ["dead, as a child failed"]]
+    assert jobs.levels(first) == [["dead"], ["98 dead"], ["dead: a child failed"]]
     cause = f"crunch ({first.id}) failed: ConnectionError: refused"
     with pytest.raises(JobFailed) as raised:
         sent.get(0)
@@ -149,8 +149,8 @@ def test_a_job_that_gathers_is_the_parent_of_its_children(jobs):
     assert jobs.levels(job) == [
         ["completed"],
         ["dead"],
-        ["scheduled", "dead, as a child failed"],
-        ["dead, as a child failed"],
+        ["scheduled", "dead: a child failed"],
+        ["dead: a child failed"],
     ]
     assert job.info().cause.startswith("crunch (JOB")
 
@@ -159,7 +159,7 @@ def test_deleted_child_is_shown_as_deleted_and_unknown_id_returns_no_parts(jobs)
     sent = flow(jobs.publish.s(), [jobs.crunch.s()]).enqueue()
     child = sent.children[0].job
     child.remove()
-    assert jobs.levels(sent.job) == [["deleted"], ["dead, as a child failed"]]
+    assert jobs.levels(sent.job) == [["deleted"], ["dead: a child failed"]]
     assert sent.job.info().cause == f"job {child.id} failed: removed"
     assert jobs.parts(mint()) == []
 

@@ -87,7 +87,7 @@ def test_count_is_a_lower_bound_until_the_untracked_jobs_are_gone(mq, queue):
     assert mq.inspect.jobs(state="retrying", name="tracked").remove() == 200
     assert retrying_count(mq) == (0, True)
     assert "Retrying 0+" in show(mq, "jobs").text
-    assert "5 being retried" in show(mq, "failures").text
+    assert "and 5 retrying, in" in show(mq, "failures").text
     fail(mq, 2, delay_ms=3 * HOUR_MS)  # each failure also deletes stale entries, so the hint is no longer full
     assert retrying_count(mq) == (2, True)
     assert "Deleted 7 jobs" in show(mq, "jobs?state=failing").press("Delete all").press("Delete 7 jobs").text
@@ -125,7 +125,7 @@ def test_action_reports_retrying_jobs_that_failed_after_its_search(mq, queue):
     chosen = mq.run(actions.targets([queue], query, "cancel")).jobs
     assert mq.run(actions.missed_note(query, "cancel", chosen)) == ""
     fail(mq, 1)
-    assert "has more retrying jobs" in mq.run(actions.missed_note(query, "cancel", chosen))
+    assert "began retrying in the meantime" in mq.run(actions.missed_note(query, "cancel", chosen))
 
 
 def test_failures_logs_a_queue_that_was_not_read_to_the_end_and_has_no_group(mq, caplog):

@@ -133,7 +133,7 @@ def test_unparsable_since_value_is_refused(text: str) -> None:
 
 @pytest.mark.parametrize("text", ["tomorrow", "today 22:00", "2028-01-04"])
 def test_since_in_the_future_is_refused(text: str) -> None:
-    with pytest.raises(InvalidInputError, match=r"--since .* is still to come"):
+    with pytest.raises(InvalidInputError, match=r"--since .* is in the future"):
         typed_range(text, None, datetime(2027, 1, 5, 8, tzinfo=UTC), "--")
 
 

@@ -100,7 +100,7 @@ def test_a_blocked_ordered_lane_is_reported_with_its_error_and_can_be_run_now(mq
 
     first, second = book.enqueue(), book.enqueue()
     burst(mq)
-    assert f"An ordered lane is blocked in {queue}. 1 job waits" in show(mq, "").text
+    assert f"An ordered lane is blocked in {queue}. 1 job is waiting" in show(mq, "").text
     mq.enqueue_many(book.s() for _ in range(8))
     assert (info(mq).trouble, info(mq).problems) == ("1 retrying, 9 waiting behind a retry in ordered lanes", ())
     (gauge,) = (metric for metric in Collector(mq).collect() if metric.name == "echomq_blocked_lane_seconds")
@@ -167,7 +167,7 @@ def test_schedule_info_reports_whether_the_last_run_is_retrying_or_dead(mq):
     assert verdicts() == {(False, False)}
     fail_next(mq)
     assert verdicts() == {(True, False)}
-    assert "Its last run is retrying." in show(mq, "schedule-info?name=nightly").text
+    assert "The last run is retrying." in show(mq, "schedule-info?name=nightly").text
     schedule.run_now()
     kill_next(mq, "OSError: down")
     assert verdicts() == {(False, True)}

@@ -41,7 +41,7 @@ def test_bulk_action_with_text_filter_skips_jobs_matching_only_by_wait_name(mq, 
     assert search.count() == 2
     assert getattr(search, action)() == 1
     assert (unpaid.info().waits_for, sleeper.info().waits_for) == (f"signal:{NAME}", None)
-    assert "Skipping 1 job with the text only in the name of a wait" in caplog.text
+    assert "Skipping 1 job where the text matches only the name of a wait" in caplog.text
     assert "use waits_for=" in caplog.text
 
     caplog.clear()
@@ -51,7 +51,9 @@ def test_bulk_action_with_text_filter_skips_jobs_matching_only_by_wait_name(mq, 
 
 @pytest.mark.parametrize("given", ["", " ", "paid", "signal:", ":paid", "step:bill", 17])
 def test_malformed_waits_for_is_refused_with_the_expected_format(mq, given):
-    with pytest.raises(InvalidInputError, match="write signal, sleep or gather, or with a name, signal:paid"):
+    with pytest.raises(
+        InvalidInputError, match="must be signal, sleep or gather, optionally with a name as in signal:paid"
+    ):
         mq.inspect.jobs(waits_for=given)
 
 

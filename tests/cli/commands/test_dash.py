@@ -106,4 +106,4 @@ def test_port_in_use_exits_1_with_a_hint(run_cli):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         result = run_cli("dash", "--port", str(taken.getsockname()[1]))
     assert result.code == 1
-    assert "give another --port" in result.err
+    assert "pass a different --port" in result.err

@@ -44,7 +44,7 @@ def test_worker_with_timed_out_threads_in_every_slot_is_reported_as_stuck(
             assert all("held by a thread that has timed out" in text for text in told)
             assert "stuck, timed-out threads hold 2 slots" in run_cli("workers").out
             assert "Nothing is stuck" not in page(mq, "No job can start in")
-            page(mq, "It is stuck.", "/workers")
+            page(mq, "This worker is stuck.", "/workers")
             release.set()
             wait_until(lambda: run_cli("health").code == 0, what="its recovery")
         finally:

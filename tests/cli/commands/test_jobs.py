@@ -143,7 +143,7 @@ def test_job_id_without_a_hash_is_listed_as_absent(run_cli: Any, shop: Any) -> N
     shop.raw.execute("DEL", shop.keys.job(job_id))
     shop.raw.execute("ZADD", shop.keys.pending, 0, b"\xff\x00stray")
     assert [job["state"] for job in run_cli("jobs", shop.queue, "--json").json["jobs"]] == ["absent", "absent"]
-    assert "no row" in run_cli("jobs", shop.queue).out
+    assert "missing" in run_cli("jobs", shop.queue).out
 
 
 @pytest.mark.leaves_unsound("a row of another client's making")

@@ -86,7 +86,7 @@ def test_signal_value_is_type_checked_and_a_second_signal_is_refused(run_cli, mq
     sent = run_cli("signal", FIRST, NAME, VALUE, *APP, "--json").json
     assert (sent["id"], sent["checked"], sent["awaited"]) == (job.id, True, True)
     again = run_cli("signal", job.id, NAME, VALUE, *APP)
-    assert (again.code, "has one already" in again.err) == (1, True)
+    assert (again.code, "has already received that signal" in again.err) == (1, True)
     assert result_of(mq, job) == PAYMENT
     assert "has completed" in run_cli("signal", job.id, NAME, VALUE, *APP).err
 
@@ -94,7 +94,7 @@ def test_signal_value_is_type_checked_and_a_second_signal_is_refused(run_cli, mq
 def test_a_signal_of_an_unknown_type_needs_confirmation(run_cli, mq, queue):
     (job,) = orders(mq, "signal")
     asked = run_cli("signal", FIRST, "misspelt", "1")
-    assert (asked.code, "is not checked" in asked.err, f"now: it waits for signal {NAME}" in asked.err) == (
+    assert (asked.code, "is not checked" in asked.err, f"this signal: it waits for signal {NAME}" in asked.err) == (
         1,
         True,
         True,

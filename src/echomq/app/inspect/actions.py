@@ -34,10 +34,10 @@ Action: TypeAlias = Literal["retry", "promote", "cancel", "remove", "resend"]
 
 _ALLOWED_PLACES: Final = {
     "retry": ({"dead"}, "only dead jobs can be retried"),
-    "promote": ({"scheduled", "failing"}, "only scheduled jobs wait for a time"),
-    "cancel": (set(PLACES) - {"dead", "completed"}, "they have ended already, and can be retried or removed"),
+    "promote": ({"scheduled", "failing"}, "only scheduled jobs can be promoted"),
+    "cancel": (set(PLACES) - {"dead", "completed"}, "they have already finished, and can only be retried or removed"),
     "remove": (set(PLACES) - {"active", "completed"}, "cancel them first"),
-    "resend": ({"completed"}, "only completed jobs are sent again, so name the state completed"),
+    "resend": ({"completed"}, "only completed jobs can be sent again, so filter by the state 'completed'"),
 }
 """For each action, the job states (search places) that it applies to, and the error text for any other state."""
 
@@ -62,7 +62,7 @@ class Targets(NamedTuple):
         if not self.skipped:
             return ""
         return (
-            f"Skipping {counted(self.skipped, 'job')} with the text only in the name of a wait. "
+            f"Skipping {counted(self.skipped, 'job')} where the text matches only the name of a wait. "
             f"To include such jobs, use {wait_filter}."
         )
 
@@ -82,14 +82,14 @@ class Outcome(NamedTuple):
 
         It says how many other jobs of the same flows were retried too, and how many of the jobs had been cancelled.
         """
-        along = f", and {self.along:,} more of the same flows" if self.along else ""
-        return along + (f"; {self.cancelled:,} had been cancelled" if self.cancelled else "")
+        along = f", and {self.along:,} more in the same flows" if self.along else ""
+        return along + (f"; {self.cancelled:,} of these jobs had been cancelled" if self.cancelled else "")
 
 
 def check_not_blank(what: str, value: str | None) -> None:
     """Reject a blank filter for a bulk action, such as one from an unset variable, because it would match every job."""
     if value is not None and not value.strip():
-        raise InvalidInputError(f"nothing was changed: the filter {what!r} is empty; give it a value, or leave it out")
+        raise InvalidInputError(f"nothing was changed: the filter {what!r} is empty; pass a value, or omit the filter")
 
 
 def targets(
@@ -128,7 +128,7 @@ def missed_note(query: Query, action: Action, chosen: Sequence[FoundJob]) -> Pla
     for queue in sorted({job.queue for job in chosen}):
         found = yield from Search([queue], query).take(scan=failing_jobs.MOST)
         if any(job.id not in known and not query.matches_only_by_wait(job) for job in found):
-            return f"queue {queue} has more retrying jobs, which failed meanwhile: pause it, and repeat the action"
+            return f"more jobs in queue {queue} began retrying in the meantime: pause it, and repeat the action"
     return ""
 
 
@@ -139,18 +139,18 @@ def remarks(action: Action, chosen: Sequence[FoundJob], scope: Scope) -> Plan[li
         return [f"For {counted(count, 'job')}, this ends a sleep or times out a wait for a signal."] if count else []
     if action == "resend":
         can_resend = yield from _in_batches(can_send_again(job.queue, job.id) for job in chosen)
-        why = "because children gave the arguments, or these are gone"
+        why = "because the arguments were results of child jobs or are no longer kept"
         return [] if all(can_resend) else [f"{counted(can_resend.count(False), 'job')} cannot be sent again, {why}."]
     if action != "retry":
         return []
     found = yield from revival([(job.queue, job.id) for job in chosen], scope)
     sentences = (
-        [f"That takes along {counted(len(found.along), 'more dead job')} of the same flows."] if found.along else []
+        [f"This also retries {counted(len(found.along), 'more dead job')} in the same flows."] if found.along else []
     )
     if count := len(found.cancelled):
-        sentences.append(f"This brings back {counted(count, 'cancelled job')}.")
+        sentences.append(f"This includes {counted(count, 'cancelled job')}.")
     if count := len(found.refused):
-        sentences.append(f"{counted(count, 'job')} cannot run again, because a child is deleted.")
+        sentences.append(f"{counted(count, 'job')} cannot run again, because a child job was deleted.")
     return sentences
 
 

@@ -92,7 +92,7 @@ class ValueWriter:
         try:
             return _format_value(self._apply_mask(name, deepcopy(value)) if self.mask else value)
         except Exception as error:  # noqa: BLE001  (a mask may raise anything, and its message may quote the secret)
-            return f"(hidden: the mask raised {type(error).__name__})"
+            return f"(hidden: the mask function raised {type(error).__name__})"
 
     def _apply_mask(self, name: str, value: object) -> object:
         assert self.mask is not None

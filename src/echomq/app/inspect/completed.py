@@ -20,8 +20,8 @@ BYTES_A_JOB: Final = 430
 
 HOW_TO_KEEP: Final = "EchoMQ(keep_info=True, result_ttl=timedelta(days=7))"
 NONE_KEPT: Final = (
-    "Completed jobs are listed only if they have keep_info, and for as long as their result: an hour by default. "
-    f"A job with small arguments then takes about {BYTES_A_JOB} bytes more. To keep a week of them, write"
+    "Completed jobs are listed only if keep_info is set, and only while their result is kept: an hour by default. "
+    f"A job with small arguments then uses about {BYTES_A_JOB} more bytes. To keep them for a week, use"
 )
 NONE_KEPT_HINT: Final = f"{NONE_KEPT} {HOW_TO_KEEP}"
 

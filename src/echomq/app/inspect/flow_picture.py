@@ -72,7 +72,7 @@ class FlowPart:
             counts = {"completed": self.completed, "dead": self.dead, "unfinished": self.unfinished}
             return ", ".join(f"{count:,} {kind}" for kind, count in counts.items() if count)
         if job.state is State.DEAD:
-            return "dead" if self.has_failed else "dead, as a child failed"
+            return "dead" if self.has_failed else "dead: a child failed"
         if job.waits_for:
             return f"waits: {job.waits_for.replace(':', ' ', 1)}"
         return "deleted" if job.state is State.ABSENT else state_word(job).replace("_", " ")

@@ -17,5 +17,5 @@ def find(own_id: str, queues: Sequence[str], choose: str = "queue=") -> Plan[tup
     found = {queue: answer for queue, answer in zip(queues, answers, strict=True) if isinstance(answer, str)}
     if len(found) > 1:
         where = ", ".join(sorted(found))
-        raise InvalidInputError(f"the own id {own_id!r} is in the queues {where}: choose one with {choose}")
+        raise InvalidInputError(f"the own id {own_id!r} exists in several queues ({where}): choose one with {choose}")
     return found.popitem() if found else None

@@ -49,7 +49,7 @@ class Estimate(NamedTuple):
             return ""
         queue, reply = next(iter(self.refusals.items()))
         more = f" and {len(self.refusals) - 1:,} more" if len(self.refusals) > 1 else ""
-        return f"the server does not allow measuring queue {queue}{more}, which takes SCAN and MEMORY USAGE: {reply}"
+        return f"the server does not allow measuring queue {queue}{more}, which requires SCAN and MEMORY USAGE: {reply}"
 
 
 def estimate(queues: Sequence[str]) -> Plan[Estimate]:

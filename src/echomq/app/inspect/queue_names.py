@@ -69,5 +69,7 @@ def queue_of(job_id: str, prefix: str, own: Sequence[str]) -> Plan[str | None]:
     if not found:
         found = yield from queues_with(job_id, (yield from others_listed(prefix, own)))
     if len(found) > 1:
-        raise InvalidInputError(f"job {job_id} is in the queues {', '.join(sorted(found))}: choose one with queue=")
+        raise InvalidInputError(
+            f"job {job_id} exists in several queues ({', '.join(sorted(found))}): choose one with queue="
+        )
     return found[0] if found else None

@@ -74,7 +74,9 @@ def places_of(states: Collection[str]) -> tuple[str, ...]:
     states = ["failing" if state == "retrying" else state for state in states]
     for state in states:
         if state == "failed":
-            raise InvalidInputError("there is no state 'failed': write 'dead', or 'retrying' for jobs that run again")
+            raise InvalidInputError(
+                "there is no state 'failed': use 'dead', or 'retrying' for jobs that will run again"
+            )
         if state not in PLACES:
             names = [place.replace("failing", "retrying") for place in PLACES]
             raise InvalidInputError(f"there is no state {state!r:.200}; nearest: {nearest(str(state), names)}")
@@ -302,7 +304,5 @@ def _parse(after: str) -> tuple[str, int, str, Mark]:
         position = msgspec.msgpack.decode(urlsafe_b64decode(after), type=tuple[str, int, str, tuple[str, bytes]])
         float(position[3][0] or 0)
     except (ValueError, TypeError, msgspec.DecodeError):
-        raise InvalidInputError(
-            f"after is {after!r:.100}: give the `next` of the page before, or leave it out"
-        ) from None
+        raise InvalidInputError(f"after must be the previous page's `next`, or omitted, not {after!r:.100}") from None
     return position

@@ -32,11 +32,11 @@ def why_not(seen: JobDetails) -> str | None:
     """Return the reason why a job cannot be sent again, or None if it can."""
     job = seen.job
     if job.state is State.ABSENT:
-        return "it is gone"
+        return "it no longer exists"
     if job.state is not State.COMPLETED:
         return f"it is {job.state.value}, not completed"
     if not isinstance(call := envelope_of(job.payload), Envelope):
-        return "its arguments were not kept, which takes keep_info=True"
+        return "its arguments were not kept, because keep_info=True was not set"
     if call.takes:
         return "its arguments were the results of its children: send the flow again"
     return None

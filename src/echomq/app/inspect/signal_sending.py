@@ -35,7 +35,7 @@ class NotTakenError(EchoMQError):
     """The job already has this signal, has continued without it, or is gone."""
 
     def __init__(self, job_id: str, name: str, why: str) -> None:
-        super().__init__(f"job {job_id} does not take the signal {name!r}: {why}")
+        super().__init__(f"job {job_id} cannot receive the signal {name!r}: {why}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ class Sending:
         if self.is_checked:
             return None
         return (
-            f"The value is not checked, because the type of signal {self.name!r} is not known here. "
+            f"The value is not checked, because the type of signal {self.name!r} is not defined in this process. "
             "A value of the wrong type fails every attempt of the job, and cannot be replaced."
         )
 
@@ -76,7 +76,7 @@ class Sending:
         if self.job.waits == f"signal:{self.name}":
             return None
         now = wait_words(self.job.waits) if self.job.waits else f"it is {self.job.state.value.replace('_', ' ')}"
-        return f"The job does not wait for this signal now: {now}. It keeps the value until it asks for it."
+        return f"The job is not waiting for this signal: {now}. The value will be kept until the job asks for it."
 
     def encoded(self, text: str) -> bytes:
         """Check a value and encode it. Raises `InvalidInputError`, which does not quote the value."""
@@ -84,9 +84,11 @@ class Sending:
             plain = msgspec.json.decode(text)
         except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
             why = reason_without_value(error)
-            raise InvalidInputError(f'the value cannot be read: {why}; put text in quotes, as in "yes"') from None
+            raise InvalidInputError(f'the value is not valid JSON: {why}; put text in quotes, as in "yes"') from None
         if plain is None:
-            raise InvalidInputError("the value is null, which is what the job gets after a timeout: send true")
+            raise InvalidInputError(
+                "the value cannot be null, because that is what the job receives after a timeout: send true instead"
+            )
         try:
             converter, _ = converter_for(self.kind)
             value = with_all_digits(converter, text, converter.decode(plain))
@@ -109,8 +111,8 @@ def sending(queue: str, job_id: str, name: str, codecs: Codecs, max_bytes: int) 
     job = yield from _receiver(queue, job_id, name)
     if isinstance(call := envelope_of(job.payload), Envelope) and call.codec and codecs.first is None:
         raise InvalidInputError(
-            f"job {job_id} uses the codec {call.codec!r:.60}, and without it the value would be stored in the clear: "
-            "name the app with --app"
+            f"job {job_id} uses the codec {call.codec!r:.60}, and without it the value would be stored unencoded: pass "
+            "the app with --app"
         )
     return Sending(job, name, Any if signal is None else signal.kind, signal is not None, codecs, max_bytes)
 
@@ -118,8 +120,12 @@ def sending(queue: str, job_id: str, name: str, codecs: Codecs, max_bytes: int) 
 def _receiver(queue: str, job_id: str, name: str) -> Plan[JobView]:
     seen: JobDetails = yield details(queue, job_id, logs=1, children=1, whole=True)
     if seen.job.state in (State.ABSENT, State.COMPLETED):
-        raise NotTakenError(job_id, name, "it has completed, or is gone")
+        raise NotTakenError(job_id, name, "it has completed or no longer exists")
     if (stored := (yield memo.get(queue, job_id, f"signal:{name}"))) is not None:
-        why = "it has one already, and only the first counts" if stored else "its wait has timed out"
+        why = (
+            "it has already received that signal, and only the first value counts"
+            if stored
+            else "its wait has timed out"
+        )
         raise NotTakenError(job_id, name, why)
     return seen.job

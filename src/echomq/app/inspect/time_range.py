@@ -72,7 +72,7 @@ def typed_range(since: str | None, until: str | None, now: datetime, prefix: str
         None if until is None else typed_bound(f"{prefix}until", until, now, _END_OF_DAY),
     )
     if ends[0] and ends[0].at(now_ms := instant_ms("now", now)) > now_ms:
-        raise InvalidInputError(f"{prefix}since {since!r:.100} is still to come: a search goes by times in the past")
+        raise InvalidInputError(f"{prefix}since {since!r:.100} is in the future: a search can only start in the past")
     return _check_order(TimeRange(*ends), now)
 
 
@@ -94,5 +94,5 @@ def _bound(name: str, given: datetime | Seconds | None) -> Bound | None:
 def _check_order(times: TimeRange, now: datetime) -> TimeRange:
     now_ms = instant_ms("now", now)
     if times.since and times.until and times.since.at(now_ms) > times.until.at(now_ms):
-        raise InvalidInputError(f"no time is {times}: since must be the earlier of the two")
+        raise InvalidInputError(f"the time range ({times}) is empty: since must be earlier than until")
     return times

@@ -47,7 +47,9 @@ def checked_wait(what: str, given: str | Signal[Any] | None) -> str | None:
         kind, colon, name = given.partition(":")
         if kind in KINDS and (name or not colon):
             return given
-    raise InvalidInputError(f"{what} is {given!r:.200}: write signal, sleep or gather, or with a name, signal:paid")
+    raise InvalidInputError(
+        f"{what} must be signal, sleep or gather, optionally with a name as in signal:paid, not {given!r:.200}"
+    )
 
 
 def waits(queues: Sequence[str], scan: int = SCAN) -> Plan[tuple[list[WaitInfo], list[str]]]:

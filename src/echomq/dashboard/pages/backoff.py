@@ -25,12 +25,12 @@ _PICTURE: Final = """<div id="curve" data-curve="{curve}">
 <label><input type="radio" name="kind" value="exponential"><b>Exponential</b></label></fieldset>
 <span class="pick"><label><input type="checkbox" id="jitter"><b>Jitter</b></label></span></div></div>
 <p class="soft hint typed">{whose}</p></div>
-<div hidden><svg id="plot" height="340" role="group" aria-label="Delays; the table below has the same"></svg></div>
+<div hidden><svg id="plot" height="340" role="group" aria-label="Delays, also listed in the table below"></svg></div>
 <div class="code box"><pre id="code">max_attempts={tries}, backoff={code}</pre>
 <button type="button" id="copy" hidden>Copy</button></div></div>
-<section><details><summary>As a table, attempt by attempt</summary>
-<table id="tries"><thead><tr><th scope="col">Attempt</th><th scope="col" class="n">Then waits</th>
-<th scope="col" class="n">Since the first</th></tr></thead><tbody>{rows}</tbody></table></details></section>"""
+<section><details><summary>Show the attempts as a table</summary>
+<table id="tries"><thead><tr><th scope="col">Attempt</th><th scope="col" class="n">Next delay</th>
+<th scope="col" class="n">Total delay so far</th></tr></thead><tbody>{rows}</tbody></table></details></section>"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ def backoff(visit: Visit) -> Page:
     """Render the backoff page for the job in the `job` parameter, or for the default policy."""
     name, jobs = visit.param("job"), visit.mq.jobs
     if name and name not in jobs:
-        raise InvalidInputError(f"this app has no job {name!r:.200}: pick one from the list under the backoff curve")
+        raise InvalidInputError(f"this app has no job {name!r:.200}: choose one from the list below the backoff curve")
     picture = _picture(jobs[name].defaults if name else JobOptions("", ""))
     table = html(
         '<table><thead><tr><th scope="col">Job</th><th scope="col" class="m">Backoff</th><th scope="col" class="n">'
@@ -68,8 +68,11 @@ def backoff(visit: Visit) -> Page:
         join(_job_row(visit, jobs[job_name].defaults) for job_name in sorted(jobs)),
     )
     if not jobs:
-        table = html('<p class="soft">None are known here. Name your app: <code>echomq dash tasks:mq</code></p>')
-    body = html("{}{}<section><h2>The jobs of this app</h2>{}</section>", time_tabs(visit, "backoff"), picture, table)
+        table = html(
+            '<p class="soft">No job functions are loaded. To see them, pass your app: <code>echomq dash '
+            "tasks:mq</code></p>"
+        )
+    body = html("{}{}<section><h2>Jobs in this app</h2>{}</section>", time_tabs(visit, "backoff"), picture, table)
     return Page("Time", body, place="time", scripts=("drawing.js", "backoff.js"), live=False)
 
 
@@ -77,9 +80,9 @@ def _picture(job: JobOptions) -> Html:
     curve = _curve_or_error(job)
     if isinstance(curve, str):
         return html('<p class="note typed">{}</p>', curve)
-    caption = f"Starts with how {cut(job.name, 60) or 'a job'} is retried"
-    caption += " by default, plus up to a quarter at random." if job.backoff is default_backoff else "."
-    caption += "" if curve.own else " Drag the handles to try another way; nothing is changed."
+    caption = f"The curve shows how {cut(job.name, 60) or 'a job'} is retried"
+    caption += " by default, before a random extra of up to 25%." if job.backoff is default_backoff else "."
+    caption += "" if curve.own else " Drag the handles to try other settings. This does not affect any job."
     rows = (
         html(
             '<tr><td>{}</td><td class="n">{}</td><td class="n">{}</td></tr>',
@@ -105,7 +108,7 @@ def _picture(job: JobOptions) -> Html:
 def _job_row(visit: Visit, job: JobOptions) -> Html:
     curve = _curve_or_error(job)
     if isinstance(curve, str):
-        policy, total = html('<span class="bad">{}</span>', curve), "not known"
+        policy, total = html('<span class="bad">{}</span>', curve), "unknown"
     else:
         policy = html("the default" if job.backoff is default_backoff else "<code>{}</code>", curve.code)
         total = "one failure" if curve.tries == 1 else curve.total
@@ -124,7 +127,7 @@ def _curve_or_error(job: JobOptions) -> _Curve | str:
     try:
         return _curve(SHORTEST if job.backoff is default_backoff else job.backoff, job.max_attempts)
     except Exception as error:  # noqa: BLE001  (the app's own function may raise anything)
-        return f"Its backoff function raises {error!r:.200}, so a worker waits a second instead."
+        return f"The backoff function raised {error!r:.200}, so workers will wait one second instead."
 
 
 def _curve(policy: Policy, tries: int, *, jitter: bool = False) -> _Curve:

@@ -27,11 +27,11 @@ from echomq.protocol.views.job_view import JobView
 _MAX_QUEUES: Final = 100
 _PER_PAGE: Final = 20
 """The number of schedules per page. A queue without schedules counts as one."""
-_KINDS: Final = {"job": "job", "retry": "retry", "slot": "run", "maybe": "run, if the last has ended"}
+_KINDS: Final = {"job": "job", "retry": "retry", "slot": "run", "maybe": "run, if the previous one has finished"}
 _WAITS: Final = {
     "sleep": "the end of its sleep",
     "signal": "the timeout of its wait for a signal",
-    "gather": "its next look at its children",
+    "gather": "the next check of its children",
 }
 
 _PICTURE: Final = """<div id="clock">
@@ -42,25 +42,25 @@ _PICTURE: Final = """<div id="clock">
 <label><input type="radio" name="zoom" value="3600"><b>1 h</b></label>
 <label><input type="radio" name="zoom" value="21600" checked><b>6 h</b></label>
 <label><input type="radio" name="zoom" value="86400"><b>24 h</b></label></fieldset>
-<p class="soft hint">Pull the clock to see what would be pending by then if no worker took any. Nothing is changed.</p>
+<p class="soft hint">Drag the clock to see which jobs would be pending if no worker took any. No job is affected.</p>
 </div>
-<div id="chart"><svg id="line" role="group" aria-label="Time line; the table below has the same" data-keep></svg>
+<div id="chart"><svg id="line" role="group" aria-label="Timeline, also listed in the table below" data-keep></svg>
 <ul id="rows">{}</ul></div>
 <ul class="legend"><li class="dot solid">Scheduled job</li><li class="dot">Retry</li>
-<li class="solid">Run of a schedule</li><li>Run, if the last has ended</li></ul>
+<li class="solid">Run of a schedule</li><li>Run, if the previous one has finished</li></ul>
 <div class="beside" id="facts" data-keep>
-<section><h2 id="which">The next to come due</h2><dl class="typed">
+<section><h2 id="which">Next job due</h2><dl class="typed">
 <dt>Job</dt><dd id="mark-job"></dd><dt>Due</dt><dd id="mark-due"></dd>
-<dt>Timed by</dt><dd id="mark-by"></dd><dt>Id</dt><dd><a id="mark-id"></a></dd></dl></section>
-<details id="pricing"><summary>How a new job gets its time</summary>
+<dt>Time set by</dt><dd id="mark-by"></dd><dt>Id</dt><dd><a id="mark-id"></a></dd></dl></section>
+<details id="pricing"><summary>How a new job&rsquo;s due time is set</summary>
 <label><span>Delay: <b id="delay-says"></b></span><input type="range" id="delay" min="0" max="13" value="5"></label>
 <label><span>Suppose that the caller&rsquo;s clock is <b id="off-says"></b></span>
 <input type="range" id="off" min="-30" max="30" value="0"></label>
-<dl><dt><code>after</code></dt><dd><b id="good"></b><small>the server&rsquo;s now + delay</small></dd>
+<dl><dt><code>after</code></dt><dd><b id="good"></b><small>the server&rsquo;s time + delay</small></dd>
 <dt><code>at</code></dt><dd><b id="other"></b> <span id="gap"></span>
-<small>the caller&rsquo;s now + delay, sent as a time</small></dd>
+<small>the caller&rsquo;s time + delay, sent as a timestamp</small></dd>
 <dt>Score</dt><dd><span id="mark-score"></span>
-<small>the chosen mark&rsquo;s place, as the server stores it</small></dd>
+<small>the selected job&rsquo;s sort key on the server</small></dd>
 </dl></details></div></div>"""
 
 
@@ -97,7 +97,7 @@ def clock(visit: Visit) -> Page:
         time_tabs(visit, "time"),
         visit.url("time"),
         _queue_field(visit.queue, visit.queues()),
-        pager and html('<div class="lead soft">The counts are those of the rows on this page.{}</div>', pager),
+        pager and html('<div class="lead soft">The counts cover only the rows on this page.{}</div>', pager),
         html(_PICTURE, join(row for line in lines for row in _rows(visit, line))),
         _table(visit, lines),
     )
@@ -170,7 +170,7 @@ def _table(visit: Visit, lines: Sequence[Timeline]) -> Html:
         """<section id="as-table"><details><summary>As a table: {:,} pending, and {}{:,} due within 24 hours</summary>
 <table id="marks" data-now="{}">
 <thead><tr><th scope="col">Job</th><th scope="col" class="m">Kind</th><th scope="col">Due</th>
-<th scope="col" class="m">Queue</th><th scope="col">Timed by</th><th scope="col" class="w">Id</th></tr>
+<th scope="col" class="m">Queue</th><th scope="col">Time set by</th><th scope="col" class="w">Id</th></tr>
 </thead><tbody>{}</tbody></table></details></section>""",
         sum(line.queue.pending for line in lines),
         "the first " if partly else "",
@@ -198,7 +198,7 @@ def _row(visit: Visit, line: Timeline, mark: _Mark, rank: int) -> Html:
         moment(utc_datetime(at_ms)),
         short(line.queue.name),
         mark.clock,
-        html('<a id="{0}" href="{1}"><code>{0}</code></a>', mark.id, link) if link else "made when it fires",
+        html('<a id="{0}" href="{1}"><code>{0}</code></a>', mark.id, link) if link else "not created yet",
     )
 
 
@@ -218,19 +218,19 @@ def _job_mark(job: JobView) -> _Mark:
 
 def _timed_by(job: JobView) -> str:
     if job.state is not State.SCHEDULED:
-        return "none: it is pending already"
+        return "nothing: the job is already pending"
     if job.waits:
-        return _WAITS.get(job.waits.partition(":")[0], "not known")
+        return _WAITS.get(job.waits.partition(":")[0], "unknown")
     if job.failures:
         return f"server: now + backoff, after attempt {job.attempt}"
     if job.attempts:
         return f"server: now + a delay, after run {job.attempts}"
     envelope = envelope_of(job.payload)
     if isinstance(envelope, Envelope) and type(envelope.at_ms) is int:
-        return "caller: sent as a time" if envelope.at_ms == job.at_ms else "moved since it was sent"
+        return "caller: sent with a timestamp" if envelope.at_ms == job.at_ms else "rescheduled since it was sent"
     if isinstance(envelope, Envelope) and type(envelope.delay_ms) is int:
-        return f"server: sent for now + {format_duration(envelope.delay_ms)}"
-    return "not known"
+        return f"server: sent with a delay of {format_duration(envelope.delay_ms)}"
+    return "unknown"
 
 
 def _run_marks(runs: ComingRuns, now_ms: int) -> Iterator[_Mark]:

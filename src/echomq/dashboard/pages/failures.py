@@ -23,9 +23,9 @@ _COLUMNS: Final = {
     "Job and error": "name",
     "Dead": "n",
     "Retrying": "n m",
-    "First": "n w",
-    "Last": "n m",
-    "For example": "w fit",
+    "First failure": "n w",
+    "Last failure": "n m",
+    "Example": "w fit",
     "Actions": "acts",
 }
 
@@ -58,7 +58,7 @@ def page(visit: Visit) -> Page:
     groups, only_newest, growing = shared_reads.failed(visit, chosen_times(visit), chosen["error"] or None)
     form = page_parts.filter_form(
         visit,
-        page_parts.field(visit, "error", "Type or message of the error", style="wide"),
+        page_parts.field(visit, "error", "Error type or message", style="wide"),
         page_parts.field(visit, "queue", "Queue", visit.queues()),
         time_fields(visit),
     )
@@ -72,13 +72,13 @@ def page(visit: Visit) -> Page:
         if any(queue.failing_at_least for queue in shared_reads.queues(visit)):
             url = visit.url("jobs", state="failing", queue=visit.queue, **chosen | {"since": ""})
             everything += html(" · {}", link(url, "Search all retrying jobs"))
-        partly = html(" Only the newest {:,} of each queue were read. {}", only_newest, everything)
+        partly = html(" This covers only the newest {:,} failed jobs per queue. {}", only_newest, everything)
     if not groups:
-        nothing = html('<p class="empty">{}</p>', partly or "No failed job was found.")
+        nothing = html('<p class="empty">{}</p>', partly or "No failed jobs were found.")
         return Page("Failures", form + nothing, growing=growing)
     counts = _Counts(visit, only_newest)
     lead = html(
-        '<p class="lead">{} and {} being retried, in {} by name and error.{}</p>',
+        '<p class="lead">{} and {} retrying, in {} by name and error.{}</p>',
         counted(sum(group.dead for group in groups), "dead job"),
         counts.retrying(*groups),
         counted(len(groups), "group"),
@@ -127,7 +127,7 @@ def blocked_notes(visit: Visit, queues: Sequence[QueueInfo], most: int = 3) -> l
     for queue in queues:
         name, blocking_jobs = short(queue.name), queue.internal_explanation.blocking_jobs
         if queue.behind_retries and not queue.trouble:
-            waiting = f"{counted(queue.behind_retries, 'job waits', 'jobs wait')} behind a retry."
+            waiting = f"{counted(queue.behind_retries, 'job is waiting', 'jobs are waiting')} behind a retry."
             lanes = link(visit.url("lanes", queue=queue.name), "See the lanes")
             notes.append(page_parts.note(f"An ordered lane is blocked in {name}.", waiting, lanes, bad=False))
         for text in queue.blocked_schedules:

@@ -30,7 +30,7 @@ from echomq.protocol.views.memo_view import Recorded, recorded
 _MAX_SHOWN_BYTES: Final = 4 << 20
 """The largest payload or result to display, in bytes. For a larger one, only the size is shown."""
 _MAX_EXPANDED_CHARS: Final = 5_000
-_RUN_NOW: Final = {"": "Run now", "sleep": "End its sleep now", "signal": "Go on without the signal"}
+_RUN_NOW: Final = {"": "Run now", "sleep": "Wake it now", "signal": "Continue without the signal"}
 """The label of the "run now" button for each kind of wait. A gather has no button: only its children can end it."""
 
 
@@ -38,7 +38,9 @@ def page(visit: Visit) -> Page:
     place, scope = _locate(visit), visit.mq.scope()
     job, seen, entries, items = visit.read(("job", *place), lambda: _read(*place, scope))
     if job.state is State.ABSENT:
-        gone = page_parts.empty("This job has completed and left nothing, was deleted, or was never sent.")
+        gone = page_parts.empty(
+            "This job was not found. It completed and is no longer kept, was deleted, or was never sent."
+        )
         return Page(job.id, gone, place="jobs", status=404)
     flow = visit.read(("flow", *place), lambda: flow_picture(*place, scope)) if may_be_in_a_flow(seen) else []
     payload = seen.payload
@@ -74,9 +76,7 @@ def _locate(visit: Visit) -> tuple[str, str]:
         queues = visit.chosen_queues()
         if place := visit.read(("own id", visit.queue, text), lambda: own_ids.find(text, queues)):
             return place
-        raise IdError(
-            f"no job here has the id or own id {text!r:.200}: it may have completed or been deleted"
-        ) from None
+        raise IdError(f"no job has the id or own id {text!r:.200}: it may have completed or been deleted") from None
     return visit.queue or visit.read(("queue of", text), lambda: mq.queue_of(text)) or mq.default_queue, text
 
 
@@ -106,7 +106,7 @@ def _verdict(visit: Visit, job: JobInfo) -> Html:
     if job.state is State.COMPLETED and job.finished and job.started:
         return html('<span class="soft">{}, in {}</span>', when, duration(job.finished - job.started))
     if job.state is State.COMPLETED and job.name is None:
-        return html('<span class="soft">Only its result is kept, because the job has no keep_info.</span>')
+        return html('<span class="soft">Only its result is kept, because keep_info is not set for this job.</span>')
     return html('<span class="soft">{}{}</span>', "started " if when and not job.finished else "", when)
 
 
@@ -124,7 +124,7 @@ def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
     if send_again.why_not(seen) is None:
         yield page_parts.job_button(visit, "Send again", "ask", "resend", job)
     if job.state in (State.DEAD, State.COMPLETED) and edit_and_resend.editable(visit, seen):
-        yield page_parts.button(visit, "Run a changed copy", job.name, "ask", "copy", queue=job.queue, id=job.id)
+        yield page_parts.button(visit, "Edit and run a copy", job.name, "ask", "copy", queue=job.queue, id=job.id)
     kind, _, name = (job.waits_for or "").partition(":")
     if kind == "signal":
         yield page_parts.button(
@@ -189,11 +189,11 @@ def _facts(visit: Visit, job: JobInfo) -> Html:
         "Sent": moment(job.enqueued),
         "Due": moment(job.due),
         "Started": moment(job.started),
-        "Ended": moment(job.finished),
+        "Finished": moment(job.finished),
         "Worker": job.worker,
         "Progress": cut(job.progress, 600) if isinstance(job.progress, str) else page_parts.progress(job),
         "Attempts": job.attempt,
         "Runs": job.attempts != job.attempt and job.attempts,
-        "Backoff": job.name in visit.mq.jobs and link(visit.url("backoff", job=job.name), "See its curve"),
+        "Backoff": job.name in visit.mq.jobs and link(visit.url("backoff", job=job.name), "Show the curve"),
     }
     return html("<dl>{}</dl>", join(html("<dt>{}</dt><dd>{}</dd>", *fact) for fact in facts.items() if fact[1]))

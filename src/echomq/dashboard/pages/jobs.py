@@ -46,7 +46,7 @@ _ACTIONS: Final = {
     "completed": ("resend",),
 }
 _COLUMNS: Final = {
-    "Pick": "fit",
+    "Select": "fit",
     "Job": "name",
     "Queue": "w label",
     "Lane": "w label",
@@ -62,7 +62,7 @@ def page(visit: Visit) -> Page:
     texts = _count_texts(visit, counts)
     body = _tabs(visit, texts) + page_parts.filter_form(
         visit,
-        field(visit, "text", "Text, or an argument as in order_id=17", style="wide"),
+        field(visit, "text", "Text, or an argument such as order_id=17", style="wide"),
         field(visit, "queue", "Queue", visit.queues()),
         field(visit, "name", "Job name", sorted(visit.mq.jobs)),
         field(visit, "lane", "Lane"),
@@ -73,7 +73,7 @@ def page(visit: Visit) -> Page:
     body += join(_filter_notes(visit, query, counts["completed"])) + job_leads.by_id(visit, query.text)
     body += job_leads.waits(visit, texts["failing"]) if visit.param("state") == "scheduled" else Html()
     body += _search_progress(visit, query, found, counts) if found.searching else Html()
-    needed = {"Pick": visit.request.may_write, "Lane": any(row.job.lane for row in found.rows)}
+    needed = {"Select": visit.request.may_write, "Lane": any(row.job.lane for row in found.rows)}
     shown = [needed.get(name, True) for name in _COLUMNS]
     columns = dict(compress(_COLUMNS.items(), shown))
     rows = {(row.job.queue, row.job.id): list(compress(_row(visit, row), shown)) for row in found.rows}
@@ -91,18 +91,18 @@ def _filter_notes(visit: Visit, query: JobFilter, completed: int) -> Iterator[Ht
         query.error and f'jobs with "{short(query.error)}" in their error',
     )
     if only := ", and only ".join(filter(None, hidden)):
-        everything = link(visit.here(failure="", error="", parent="", after=""), "Show the others too")
-        yield html('<p class="lead soft typed">Only {}. {}</p>', only, everything)
+        everything = link(visit.here(failure="", error="", parent="", after=""), "Show the other jobs too")
+        yield html('<p class="lead soft typed">Showing only {}. {}</p>', only, everything)
     if query.times:
         ends = (("since", query.times.since), ("until", query.times.until))
         bounds = (
             html("{} {}", word, page_parts.moment(instant(max(end.at(visit.now_ms), 0)))) for word, end in ends if end
         )
-        label = "Ended" if query.places in (("dead",), ("completed",)) else "Ended, or else sent,"
+        label = "Finished" if query.places in (("dead",), ("completed",)) else "Finished (or sent, if unfinished)"
         yield html('<p class="lead soft">{} {}.</p>', label, join(bounds, " and "))
     if completed and query.filters and not query.waits_for and not visit.param("state"):
         others = link(visit.here(state="completed", after=""), "Search the completed jobs")
-        yield html('<p class="lead soft">This leaves out what has completed. {}</p>', others)
+        yield html('<p class="lead soft">Completed jobs are not included. {}</p>', others)
 
 
 def _search_progress(visit: Visit, query: JobFilter, found: Listing, counts: dict[str, int]) -> Html:
@@ -116,10 +116,10 @@ def _search_progress(visit: Visit, query: JobFilter, found: Listing, counts: dic
     is_part = visit.param("after") or query.lane_id or (query.times and "completed" in query.places)
     total = counts["scheduled"] if query.waits_for else total
     if is_part or total <= found.looked_at:
-        return html('<p id="searching" class="lead">Searching: {} so far.</p>', counted(found.looked_at, "job"))
+        return html('<p id="searching" class="lead">Searched {} so far.</p>', counted(found.looked_at, "job"))
     return html(
         '<p id="searching" class="lead"><progress max="{1}" value="{0}" aria-hidden="true"></progress> '
-        "Searching: {0:,} of {1:,} jobs so far.</p>",
+        "Searched {0:,} of {1:,} jobs so far.</p>",
         found.looked_at,
         total,
     )
@@ -130,7 +130,7 @@ def _empty_message(query: JobFilter, found: Listing, completed: int) -> Html:
         return Html()
     if "completed" in query.places and not completed:
         return page_parts.empty(f"{NONE_KEPT}:", HOW_TO_KEEP)
-    message = f"No match among {counted(found.looked_at, 'job')}." if found.looked_at else "There is no such job."
+    message = f"No match among {counted(found.looked_at, 'job')}." if found.looked_at else "No jobs were found."
     return page_parts.empty(message)
 
 
@@ -173,7 +173,7 @@ def _row(visit: Visit, row: Row) -> list[object]:
         )
     return [
         html(
-            '<input type="checkbox" name="job" value="{}" aria-label="Pick {}">',
+            '<input type="checkbox" name="job" value="{}" aria-label="Select {}">',
             listed(page_parts.job_key(job)),
             job.id,
         ),
@@ -212,11 +212,12 @@ def _action_bar(visit: Visit, found: Listing) -> Html:
         )
 
     return html(
-        '<div class="bulk"><span class="all pager">{} shown {}{}</span><span class="some"><b class="picked"></b> picked'
+        '<div class="bulk"><span class="all pager">{} shown {}{}</span><span class="some"><b class="picked"></b> '
+        "selected"
         '</span><span class="acts all">{}</span><span class="acts some">{}</span></div>',
         counted(len(found.rows), "job"),
         visit.param("after") and link(visit.here(after=""), "First"),
         found.next and link(visit.here(after=found.next), "Next"),
         buttons(html("all"), **{name: visit.param(name) for name in FIELDS}),
-        buttons(html("picked"), picked=1),
+        buttons(html("selected"), picked=1),
     )

@@ -26,7 +26,7 @@ _COLUMNS: Final = {
     "Pending": "n",
     "Oldest": "n m",
     "Active": "n m",
-    "Share of the active": "w",
+    "Share of active jobs": "w",
     "Weight": "n m",
     "Actions": "acts",
 }
@@ -47,7 +47,7 @@ def page(visit: Visit) -> Page:
         keep=("all",),
     )
     if not all_lanes and not large:
-        why = "No lane is in use. With one for each customer, nobody waits behind the many jobs of another:"
+        why = "No lanes are in use. With one lane per customer, no customer waits behind another's backlog:"
         return Page("Lanes", form + page_parts.empty(why, 'send.options(lane="acme").enqueue("ada@example.org")'))
     part = text.casefold()
     found = (
@@ -66,16 +66,16 @@ def page(visit: Visit) -> Page:
         for lane in shown
     }
     lead = html(
-        '<p class="lead">{}, the longest first. Each gets its turn, however much waits in the others.</p>',
+        '<p class="lead">{}, longest first. Each lane gets its turn, however many jobs are waiting in the others.</p>',
         counted(len(found), "lane"),
     )
     if large:
         explanation = (
-            f"Of a queue with over {MANY_LANES:,} lanes, only some are read. Any lane is found by its whole name."
+            f"A queue with over {MANY_LANES:,} lanes is only partly listed. To find a lane, enter its full name."
         )
         lead = (
             page_parts.note(
-                "This is a sample.", explanation, page_parts.link(visit.here(all=1), "Read them all"), bad=False
+                "This is a sample.", explanation, page_parts.link(visit.here(all=1), "Show all lanes"), bad=False
             )
             + lead
         )
@@ -119,7 +119,7 @@ def _row(
     settings = (_setting("limit", limit, lane.limit_from), _setting("rate", lane.rate, lane.rate_from))
     held = (
         html(
-            "<small>held by {}{}{}</small>",
+            "<small>running {}{}{}</small>",
             job_with_arguments(visit, job),
             job.worker and f" on {short(job.worker)}",
             job.started and html(", started {}", page_parts.relative(visit, job.started)),
@@ -153,7 +153,7 @@ def _row(
         + page_parts.button(
             visit, "Rate", name, "ask", "rate-lane", was=_operator_value(lane.rate, lane.rate_from), **lane_params
         )
-        + page_parts.button(visit, "Pause for", name, "ask", "pause_for-lane", **lane_params)
+        + page_parts.button(visit, "Pause for…", name, "ask", "pause_for-lane", **lane_params)
         + page_parts.pause_button(visit, "lane", name, paused=lane.paused, **lane_params),
     ]
 
@@ -163,8 +163,8 @@ def _setting(label: str, value: str | None, source: str | None) -> str | None:
     if source is None:
         return None
     if value is None:
-        return f"exempt from the code's {label}"
-    return f"{label} {value} from {'the code' if source == 'code' else 'an operator'}"
+        return f"exempt from the {label} set in code"
+    return f"{label} {value} set {'in code' if source == 'code' else 'by an operator'}"
 
 
 def _operator_value(value: object, source: str | None) -> object:
@@ -181,8 +181,8 @@ def _blocked_note(visit: Visit, lane: LaneInfo) -> Html:
         return page_parts.below(lane.why and ("paused" if lane.paused else "full, at its limit"), "slow")
     soon = lane.opens.timestamp() * 1_000 < visit.now_ms + 1_000
     when = "within 1s" if soon else page_parts.relative(visit, lane.opens)
-    why: object = "paused" if lane.paused else "at its rate"
+    why: object = "paused" if lane.paused else "at its rate limit"
     if lane.waits_for:
         job = page_parts.link(visit.url("job", queue=lane.queue, id=lane.waits_for), lane.waits_for)
-        why = html("ordered, waits for {}", job)
-    return html('<small class="slow">{}, opens {}</small>', why, when)
+        why = html("ordered, waiting for {}", job)
+    return html('<small class="slow">{}, resumes {}</small>', why, when)

@@ -44,14 +44,14 @@ class _Hour(NamedTuple):
 def page(visit: Visit) -> Page:
     queues = sorted(shared_reads.queues(visit), key=lambda queue: (not queue.trouble, not _stuck(queue)))
     if not queues:
-        first = empty("There is no queue yet. The first job makes one:", 'send.enqueue("ada@example.org")')
+        first = empty("There are no queues yet. Sending a job creates one:", 'send.enqueue("ada@example.org")')
         return Page("Overview", _full_note(visit) + first if visit.read("full", any_is_full) else first)
     shown, pager = page_parts.paged(visit, queues)
     names = tuple(sorted(queue.name for queue in shown))
     history = run_history.read(visit, names, "hour")
     hours = {series.total.queue: _hour(series.total.points) for series in history or ()}
     waits = {queue: hour.waits_ms for queue, hour in hours.items()}
-    nothing = run_history.STILL_READING if history is None else empty("No run was recorded in the last hour.")
+    nothing = run_history.STILL_READING if history is None else empty("No runs were recorded in the last hour.")
     chart = charts.waits(waits) if waits else nothing
     runs, in_all = run_history.of_all(history) if history else (nothing, None)
     body = html(
@@ -66,10 +66,10 @@ def page(visit: Visit) -> Page:
             "Failures in the last hour", _brief(visit, failures.brief), link(visit.url("failures"), "All failures")
         ),
         section("Runs per minute", runs, in_all),
-        section("Waiting time, last hour", chart, "until a worker takes a job, mean"),
+        section("Waiting time, last hour", chart, "mean time until a worker takes a job"),
         section("Schedules", _brief(visit, schedules.brief), link(visit.url("schedules"), "All schedules")),
         section(
-            "Running the longest", _brief(visit, _running), link(visit.url("jobs", state="active"), "All active jobs")
+            "Longest-running jobs", _brief(visit, _running), link(visit.url("jobs", state="active"), "All active jobs")
         ),
     )
     return Page("Overview", body)
@@ -80,7 +80,7 @@ def _brief(visit: Visit, draw: Callable[[Visit, int], Html]) -> Html:
 
     A preview of the page only has time to read the queues, so it shows a placeholder instead.
     """
-    return empty("Still reading.") if visit.preview else draw(visit, _SUMMARY_ROWS)
+    return empty("Still reading from the server.") if visit.preview else draw(visit, _SUMMARY_ROWS)
 
 
 def _stuck(queue: QueueInfo) -> bool:
@@ -93,10 +93,10 @@ def _stuck(queue: QueueInfo) -> bool:
 
 def _full_note(visit: Visit) -> Html:
     text = (
-        "It is at maxmemory, so it takes no new job and schedules cannot fire. "
-        "Delete results or jobs, or give it more memory."
+        "It has reached maxmemory, so it refuses new jobs and schedules cannot fire. "
+        "Delete results or jobs, or raise maxmemory."
     )
-    return page_parts.note("The server is full.", text, link(visit.url("server"), "See what fills it"))
+    return page_parts.note("The server is full.", text, link(visit.url("server"), "See memory usage"))
 
 
 def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:
@@ -114,7 +114,7 @@ def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:
     if not notes and not visit.preview:
         held, retrying = sum(queue.held for queue in queues), sum(queue.failing for queue in queues)
         text = (
-            f"Pauses or limits hold back {counted(held, 'job')}. Nothing else is stuck."
+            f"Pauses or limits are holding back {counted(held, 'job')}. Nothing else is stuck."
             if held
             else "Nothing is stuck."
         )
@@ -123,7 +123,9 @@ def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:
         few = html('<span class="bad">{} retrying.</span> ', count)
         notes.append(html('<p class="lead">{}{}</p>', few if retrying or at_least else None, text))
     piles = [queue.dead_warning for queue in queues if queue.dead_warning][:_MAX_NOTES]
-    return join([*notes, *(page_parts.note("Dead jobs pile up.", cut(warning, 400), bad=False) for warning in piles)])
+    return join(
+        [*notes, *(page_parts.note("Dead jobs are piling up.", cut(warning, 400), bad=False) for warning in piles)]
+    )
 
 
 def _stuck_note(visit: Visit, queue: QueueInfo) -> Html:
@@ -133,13 +135,13 @@ def _stuck_note(visit: Visit, queue: QueueInfo) -> Html:
     if queue.problems[0] is QueueProblem.LATE:
         return page_parts.note(f"Scheduled work in {short(queue.name)} is {page_parts.duration(queue.late)} overdue.")
     if queue.problems[0] is QueueProblem.WORKERS_STUCK:
-        restart = f"{page_parts.sentence(WORKERS_STUCK)} Restart them, and use process=True for jobs that hang."
+        restart = f"{page_parts.sentence(WORKERS_STUCK)} Restart the workers, and use process=True for jobs that hang."
         return page_parts.note(f"No job can start in {short(queue.name)}.", restart, show if queue.pending else None)
     jobs = counted(queue.pending, "job") if queue.pending and not queue.workers else "some jobs"
     age = f" The oldest has waited for {page_parts.duration(queue.oldest_age)}." if queue.oldest_age else ""
     why = (queue.internal_explanation.without_utc if queue.workers else None) or "no live worker serves this queue"
     return page_parts.note(
-        f"Nobody will take {jobs} in {short(queue.name)}.", page_parts.sentence(cut(why)) + age, show
+        f"No worker will take {jobs} in {short(queue.name)}.", page_parts.sentence(cut(why)) + age, show
     )
 
 
@@ -174,7 +176,7 @@ def _running(visit: Visit, most: int) -> Html:
         for job in shared_reads.active(visit)[:most]
     }
     columns = {"Job": "name", "Started": "n", "Actions": "acts"}
-    return table("Active jobs", columns, rows, "stack") if rows else empty("No job is running.")
+    return table("Active jobs", columns, rows, "stack") if rows else empty("No jobs are running.")
 
 
 def _hour(minutes: Sequence[HistoryPoint]) -> _Hour:

@@ -23,15 +23,15 @@ def page(visit: Visit) -> Page:
     body = html(
         '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}{}{}{}{}{}',
         _verdict(queue),
-        html('<a class="button" href="{}">Its jobs</a>', visit.url("jobs", queue=name))
+        html('<a class="button" href="{}">Show jobs</a>', visit.url("jobs", queue=name))
         + page_parts.pause_button(visit, "queue", name, paused=queue.paused, queue=name),
         failures.trouble_note(visit, queue) if queue.trouble else None,
         join(failures.blocked_notes(visit, [queue])),
-        queue.dead_warning and page_parts.note("Dead jobs pile up.", cut(queue.dead_warning, 400), bad=False),
+        queue.dead_warning and page_parts.note("Dead jobs are piling up.", cut(queue.dead_warning, 400), bad=False),
         _counts(visit, queue),
         run_history.of_queue(visit, name),
         page_parts.section(
-            "Limits", queue_settings.table(visit, queue), link(visit.url("lanes", queue=name), "Its lanes")
+            "Limits", queue_settings.table(visit, queue), link(visit.url("lanes", queue=name), "Show lanes")
         ),
     )
     return Page(f"Queue {short(name)}", body, place="")
@@ -65,7 +65,7 @@ def _counts(visit: Visit, queue: QueueInfo) -> Html:
         "Active": count(queue.active, state="active"),
         "Scheduled": count(queue.scheduled, state="scheduled"),
         "Retrying": failures.retrying_in(visit, queue),
-        "Parents waiting": queue.awaiting_children and count(queue.awaiting_children, state="awaiting_children"),
+        "Awaiting children": queue.awaiting_children and count(queue.awaiting_children, state="awaiting_children"),
         "Dead": count(queue.dead, "failures"),
         "Schedules": count(queue.schedules, "schedules"),
         "Workers": count(queue.workers, "workers"),

@@ -27,15 +27,15 @@ from echomq.protocol.views.job_details import LONG, Field
 
 _NEXT_RUNS_SHOWN: Final = 5
 _OVERLAPS: Final = {
-    "allow": "runs even if the last run has not ended",
-    "skip": "leaves a run out if the last has not ended",
-    "wait": "waits for the last run to end",
-    "cancel": "cancels the last run if that has not ended",
+    "allow": "runs even if the previous run has not finished",
+    "skip": "skips a run if the previous run has not finished",
+    "wait": "waits for the previous run to finish",
+    "cancel": "cancels the previous run if it has not finished",
 }
 _CATCH_UPS: Final = {
     "one": "makes up for the latest missed run",
     "all": "makes up for the latest {:,} missed runs",
-    "skip": "makes up for no missed run",
+    "skip": "skips missed runs",
 }
 
 
@@ -56,20 +56,24 @@ def page(visit: Visit) -> Page:
     info, definition = found.info, found.info.definition
     template = definition and Field(len(definition.template), definition.template[:LONG])
     given = "\n".join(arguments(visit, template)) if template else ""
-    paused = page_parts.note("Its queue is paused.", "It makes no job until that is resumed.", bad=False)
-    skipped = f"So far it has skipped {counted(info.skipped, 'run')}." if info.skipped else None
-    jobs = link(visit.url("jobs", queue=queue, name=info.job), "Its jobs")
+    paused = page_parts.note(
+        "The queue is paused.", "This schedule will create no jobs until the queue is resumed.", bad=False
+    )
+    skipped = f"So far, this schedule has skipped {counted(info.skipped, 'run')}." if info.skipped else None
+    jobs = link(visit.url("jobs", queue=queue, name=info.job), "Show jobs")
     backfill = page_parts.button(visit, "Backfill", name, "ask", backfill_form.ACTION, queue=queue, name=name)
     body = html(
         '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}{}'
         '<div class="job typed"><div>{}{}{}{}</div><div>{}</div></div>{}',
-        page_parts.sentence(cut(info.text or "its record cannot be read", 600)),
+        page_parts.sentence(cut(info.text or "this schedule's definition cannot be read", 600)),
         schedules.buttons(visit, info) + (backfill if definition and not definition.after_end else Html()),
-        page_parts.note("Its last run is retrying.", skipped) if info.last_retrying else None,
+        page_parts.note("The last run is retrying.", skipped) if info.last_retrying else None,
         paused if found.queue_paused else None,
         found.backfill and backfill_progress.drawn(visit, queue, found.backfill),
         section("Arguments", html('<pre class="box">{}</pre>', given) if given else empty("None.")),
-        section("Next runs", _next_runs(visit, found), link(visit.url("time", queue=queue), "On the clock")),
+        section(
+            "Next runs", _next_runs(visit, found), link(visit.url("time", queue=queue), "Show on the schedule clock")
+        ),
         section("Last runs", _recent_runs(visit, found)),
         section("Schedule", _facts(visit, info)),
         info.job and run_history.of_job(visit, queue, info.job, visit.param("period", "month"), jobs),
@@ -103,7 +107,11 @@ def _recent_runs(visit: Visit, found: _Details) -> Html:
     def row(run: JobInfo) -> list[object]:
         took = run.started and run.finished and duration(run.finished - run.started)
         if run.state is State.ABSENT:
-            return [moment(run.enqueued) + below("It has completed or was deleted, and left nothing."), "", dot("gone")]
+            return [
+                moment(run.enqueued) + below("This run completed or was deleted, and is no longer kept."),
+                "",
+                dot("gone"),
+            ]
         remark = run.cause if run.state is not State.COMPLETED else None
         when = link(visit.url("job", queue=run.queue, id=run.id), moment(run.enqueued))
         state = "retrying" if found.info.last_retrying and run.id == found.info.last_id else run.state.value
@@ -127,8 +135,8 @@ def _facts(visit: Visit, info: ScheduleInfo) -> Html:
         "Queue": page_parts.queue_link(visit, info.queue),
         "Lane": options.lane and link(visit.url("lanes", queue=info.queue, lane=options.lane), short(options.lane)),
         "Priority": options.priority,
-        "Line": info.line and html("<code>{}</code>", cut(info.line, 600)),
-        "Zone": info.tz and short(info.tz),
+        "Cron line": info.line and html("<code>{}</code>", cut(info.line, 600)),
+        "Time zone": info.tz and short(info.tz),
         "Jitter": options.jitter_ms and format_duration(options.jitter_ms),
         "Start": moment(instant(options.start_ms)),
         "End": moment(instant(options.end_ms)),

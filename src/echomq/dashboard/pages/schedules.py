@@ -33,7 +33,8 @@ def page(visit: Visit) -> Page:
         return Page(
             "Schedules",
             page_parts.empty(
-                "There is no schedule. This runs a job every night:", '@mq.job(schedule=Cron("0 3 * * *"))'
+                "There are no schedules. For example, this runs a job every night:",
+                '@mq.job(schedule=Cron("0 3 * * *"))',
             ),
         )
     if text:
@@ -57,8 +58,8 @@ def page(visit: Visit) -> Page:
         ]
         for schedule in shown
     }
-    clock = link(visit.url("time", queue=visit.queue), "See them on a clock")
-    lead = html('<p class="lead">{}, the next to run first. {}</p>', counted(total, "schedule"), clock)
+    clock = link(visit.url("time", queue=visit.queue), "Show on the schedule clock")
+    lead = html('<p class="lead">{}, sorted by next run. {}</p>', counted(total, "schedule"), clock)
     form = page_parts.filter_form(
         visit,
         page_parts.field(visit, "name", "Schedule or job"),
@@ -79,7 +80,7 @@ def brief(visit: Visit, most: int) -> Html:
         for schedule in sorted(coming, key=lambda schedule: not (schedule.last_died or schedule.last_retrying))[:most]
     }
     columns = {"Schedule": "name", "Last run": "", "Next run": "n"}
-    return page_parts.table("Schedules", columns, rows) if rows else page_parts.empty("There is no schedule.")
+    return page_parts.table("Schedules", columns, rows) if rows else page_parts.empty("There are no schedules.")
 
 
 def buttons(visit: Visit, schedule: ScheduleInfo) -> Html:
@@ -136,7 +137,7 @@ def next_run(visit: Visit, schedule: ScheduleInfo) -> Html:
     if schedule.paused:
         return dot("late", "paused")
     if schedule.waits_for:
-        return link(visit.url("job", queue=schedule.queue, id=schedule.waits_for), "after its last run")
+        return link(visit.url("job", queue=schedule.queue, id=schedule.waits_for), "after the previous run")
     if schedule.overdue > _LATE:
         return dot("late", f"{duration(schedule.overdue)} late")
     return page_parts.relative(visit, schedule.next_run) or (

@@ -44,19 +44,21 @@ def page(visit: Visit) -> Page:
 def _report(visit: Visit, name: str, reading: _Reading) -> Html:
     home, info, config = reading
     if not info:
-        return page_parts.empty("The server answers, but does not let this user run INFO.")
+        return page_parts.empty("The server is responding, but does not allow this user to run INFO.")
     notes = [
         page_parts.note("Jobs can be lost.", page_parts.sentence(why), _advice(fix, config), bad=False)
         for fix, why in risks_of_loss(info, config or {}).items()
     ]
     if "err" in (info.get("aof_last_write_status"), info.get("rdb_last_bgsave_status")):
-        notes.insert(0, page_parts.note("The server's last write to its disk failed.", "Its log says why."))
+        notes.insert(
+            0, page_parts.note("The server's last write to disk failed.", "See the server's log for the cause.")
+        )
     if says_full(info):
-        advice = "It takes no new job. Delete the results or jobs that fill it, or raise maxmemory."
-        notes.insert(0, page_parts.note("The server is full.", advice, page_parts.link("#memory", "See what fills it")))
-    lead = join(notes) or html('<p class="lead">No setting was found that would lose jobs.</p>')
+        advice = "It refuses new jobs. Delete results or jobs, or raise maxmemory."
+        notes.insert(0, page_parts.note("The server is full.", advice, page_parts.link("#memory", "See memory usage")))
+    lead = join(notes) or html('<p class="lead">No settings were found that could cause jobs to be lost.</p>')
     rows = {row[0]: row for row in (*_facts(visit, info), *server_timing.facts(visit, home)) if row[1]}
-    return lead + page_parts.table(name, {"What": "name", "Now": "", "What it means": "m soft"}, rows)
+    return lead + page_parts.table(name, {"Item": "name", "Value": "", "Explanation": "m soft"}, rows)
 
 
 def _advice(setting: str, config: dict[Reply, Reply] | None) -> Html:
@@ -92,7 +94,7 @@ def _facts(visit: Visit, info: dict[str, str]) -> Iterator[tuple[str, object, st
     yield (
         "Native module",
         "in use" if visit.mq.connection().wire == 6 else "not in use",
-        "Without it, scripts do the same, more slowly",
+        "Without the module, Lua scripts do the same work more slowly",
     )
     limit = (
         html(" of {:,.0f} MB{}", max_memory / 2**20, charts.share(used, max_memory, "the memory"))
@@ -100,11 +102,15 @@ def _facts(visit: Visit, info: dict[str, str]) -> Iterator[tuple[str, object, st
         else ", no limit"
     )
     yield "Memory", html("{:,.1f} MB{}", used / 2**20, limit), "Every job and result is held in memory"
-    yield "When memory is full", info.get("maxmemory_policy"), "With noeviction, writes are refused and no job vanishes"
+    yield (
+        "When memory is full",
+        info.get("maxmemory_policy"),
+        "With noeviction, writes are refused and no jobs are evicted",
+    )
     kept = {"1": "append-only file", "0": page_parts.dot("late", "no append-only file")}.get(
         info.get("aof_enabled", "")
     )
-    yield "Persistence", kept, "The append-only file brings jobs back after a crash"
+    yield "Persistence", kept, "The append-only file restores jobs after a crash"
     yield "Replicas", info.get("connected_slaves"), "A replica can take over if this server is lost"
     yield "Connections", info.get("connected_clients"), "From all programs that use this server"
-    yield "Commands per second", info.get("instantaneous_ops_per_sec"), "Including those inside scripts"
+    yield "Commands per second", info.get("instantaneous_ops_per_sec"), "Includes commands run by scripts"

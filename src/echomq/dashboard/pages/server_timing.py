@@ -27,18 +27,18 @@ def facts(visit: Visit, home: str) -> Iterator[tuple[str, object, str]]:
     call = Call("survey server", (), ("GET", 32), _slowest, command="SLOWLOG", home=home)
     slowest = visit.read(("slow log", home), lambda: or_refusal(one(call)))
     if slowest is None:
-        yield "Slowest command", "none in the slow log", "The server notes commands over 10 ms, unless set otherwise"
+        yield "Slowest command", "none in the slow log", "By default, the server logs commands that take over 10 ms"
     elif not isinstance(slowest, ServerError):
         took_us, at_s, name = slowest
         when = page_parts.relative(visit, instant(at_s * 1_000))
         shown = html("{:,.1f} ms<small>{}, {}</small>", took_us / 1_000, page_parts.short(name), when)
-        yield "Slowest command", shown, "Of the last 32 in the slow log. All other commands waited for it"
+        yield "Slowest command", shown, "Among the last 32 in the slow log. It blocked all other commands"
     ahead_s = visit.read(("clock offset", home), lambda: _ahead_s(home))
     off = f"this host is {page_parts.duration(timedelta(seconds=abs(ahead_s)))} {'fast' if ahead_s > 0 else 'slow'}"
     yield (
         "Clocks",
         page_parts.dot("late", off) if ahead_s else "this host agrees with the server",
-        "A sender's wrong clock moves the times that it works out for at(), but not after()",
+        "If a sender's clock is wrong, the times that it computes for at() are wrong too. after() is not affected",
     )
 
 

@@ -22,7 +22,7 @@ _MAX_QUEUES_SHOWN: Final = 20
 def page(visit: Visit) -> Page:
     found = shared_reads.serving(visit)
     if not found:
-        return Page("Workers", page_parts.empty("No worker is running. Start one:", "echomq worker tasks:mq"))
+        return Page("Workers", page_parts.empty("No workers are running. Start one:", "echomq worker tasks:mq"))
     jobs: dict[str | None, list[JobInfo]] = {}
     for job in shared_reads.active(visit):
         jobs.setdefault(job.worker, []).append(job)
@@ -32,7 +32,7 @@ def page(visit: Visit) -> Page:
         '<p class="lead">{} alive, running {}. {}</p><div class="two workers typed">{}</div>{}',
         counted(len(alive), "worker"),
         counted(sum(worker.in_hand or 0 for worker in alive), "job"),
-        f"{len(found) - len(alive):,} went silent." if len(alive) < len(found) else None,
+        f"{len(found) - len(alive):,} stopped sending heartbeats." if len(alive) < len(found) else None,
         join(_worker(visit, worker, jobs.get(worker.name, [])) for worker in shown),
         pager,
     )
@@ -55,13 +55,15 @@ def _worker(visit: Visit, worker: WorkerInfo, jobs: Sequence[JobInfo]) -> Html:
         "version": shown_version(worker.version),
     }
     load = f"{worker.in_hand or 0:,} of {counted(worker.concurrency, 'slot')}" if worker.concurrency else None
-    held = f"Threads that have timed out and still run hold {counted(worker.timed_out, 'slot')}."
+    held = f"Threads that timed out but are still running occupy {counted(worker.timed_out, 'slot')}."
     body = html(
         '{}{}<p class="soft">Serves {}{}</p>{}<p class="soft small">{}</p>',
-        page_parts.note("It is stuck." if worker.stuck else "It has fewer slots.", held, bad=worker.stuck)
+        page_parts.note(
+            "This worker is stuck." if worker.stuck else "This worker has fewer slots.", held, bad=worker.stuck
+        )
         if worker.alive and worker.timed_out
         else None,
-        page_parts.note("It is not ready.", page_parts.sentence(worker.load_problem))
+        page_parts.note("This worker is not ready.", page_parts.sentence(worker.load_problem))
         if worker.alive and worker.load_problem
         else None,
         join((queue_link(visit, queue) for queue in worker.queues[:_MAX_QUEUES_SHOWN]), ", "),
@@ -72,5 +74,5 @@ def _worker(visit: Visit, worker: WorkerInfo, jobs: Sequence[JobInfo]) -> Html:
     return page_parts.section(
         short(worker.name),
         body,
-        load if worker.alive else page_parts.dot("dead", f"silent for {duration(worker.silent)}"),
+        load if worker.alive else page_parts.dot("dead", f"no heartbeat for {duration(worker.silent)}"),
     )

@@ -63,7 +63,7 @@
     if (line) {
       if (it.jitter) put(back, "path", { class: "band", d: `M${x(1)} ${FLOOR}L${line}L${x(waits.length)} ${FLOOR}Z` })
       put(back, "path", { class: "line", d: "M" + line })
-      if (it.jitter && x(waits.length) - x(1) > 260) put(back, "text", { x: x(waits.length) - 8, y: FLOOR - 10, "text-anchor": "end" }, "any wait up to the line")
+      if (it.jitter && x(waits.length) - x(1) > 260) put(back, "text", { x: x(waits.length) - 8, y: FLOOR - 10, "text-anchor": "end" }, "a random delay up to the line")
       waits.forEach((ms, i) => put(back, "circle", { class: "now", cx: x(i + 1), cy: y(ms), r: 3 }))
     }
     put(back, "path", { class: "thin", d: `M${x(it.tries)} ${TOP - 16}V${FLOOR}` + (it.own || it.kind == "fixed" ? "" : `M${x(1)} ${y(it.cap)}H${w - 10}`) })

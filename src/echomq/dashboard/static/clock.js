@@ -104,7 +104,7 @@
     put(back, "path", { class: "zero", d: `M0 ${floor}H${w}` })
     const label = (y, text, n = "") => put(put(back, "text", { x: 0, y: y + 10 }, text + " "), "tspan", { class: "strong" }, n)
     if (lined) label(pending, "Pending", short(total))
-    if (lined && hidden) put(back, "text", { x: start, y: pending + 10 + lines * STEP }, `${number(hidden)} not drawn`)
+    if (lined && hidden) put(back, "text", { x: start, y: pending + 10 + lines * STEP }, `${number(hidden)} not shown`)
 
     // The marks. Each is drawn on its track until it is due, and then in the waiting line, in claim order
     const told = chosen || came.at(-1) || marks.find((m) => m.at > now)
@@ -120,10 +120,10 @@
       const style = `mark ${m.kind == "job" ? "" : m.kind} ${came.includes(m) ? "due" : ""} ${m == told ? "told" : ""}`
       set(m.el, { ...spot, width, class: style, display: i < 0 && (p > w || p < left) ? "none" : "inline" })
     }
-    $("which").textContent = chosen ? "This mark" : came.length ? "The last to come due" : "The next to come due"
-    const place = told?.lane ? "waits for its lane’s turn" : !lined ? "pending by then"
+    $("which").textContent = chosen ? "Selected job" : came.length ? "Last job due" : "Next job due"
+    const place = told?.lane ? "waiting for its lane’s turn" : !lined ? "pending by then"
       : `number ${waiting.filter((m) => !m.lane).indexOf(told) + 1} in line` + (hidden || waiting.some((m) => m.lane) ? " or later" : "")
-    const facts = told ? { ...told, due: `${both(told.at)}, ${told.kind == "maybe" ? "only if the last run has ended" : told.at > now ? "in " + long(told.at - now) : place}` } : { job: "Nothing in the next 24 hours" }
+    const facts = told ? { ...told, due: `${both(told.at)}, ${told.kind == "maybe" ? "only if the previous run has finished" : told.at > now ? "in " + long(told.at - now) : place}` } : { job: "Nothing in the next 24 hours" }
     for (const k of ["job", "due", "score", "by", "id"]) say("mark-" + k, facts[k] ?? "–")
     if (facts.link) $("mark-id").href = facts.link
     else $("mark-id").removeAttribute("href")

@@ -38,7 +38,7 @@
     } catch {
       if (document.getElementById("lost")) return;
       const note = Object.assign(document.createElement("p"), { id: "lost", className: "note" });
-      note.textContent = `The dashboard has not answered since ${heard.toLocaleString()}. These numbers are from then.`;
+      note.textContent = `The dashboard has not responded since ${heard.toLocaleString()}. The numbers shown are from that time.`;
       document.getElementById("notes").append(note);
     }
   }
