@@ -68,11 +68,11 @@ def envelope(mq: EchoMQ, job: Job[Any]) -> dict[str, Any]:
 
 
 def ahead(mq: EchoMQ, queue: str) -> tuple[int, int]:
-    """How many jobs of a queue are pending, and how many are scheduled."""
+    """Return the numbers of pending and scheduled jobs in a queue."""
     now = mq.run(metrics.counts(queue))
     return now.pending, now.schedule
 
 
 def nodes_of(*tops: Flow[Any]) -> tuple[Node, ...]:
-    """Return a flow as its sender would give it to the server."""
+    """Return a flow's nodes as its sender would send them to the server."""
     return _Numbering(checked_tops(tops), mint(), wall_clock_ms()).nodes

@@ -1,4 +1,4 @@
-"""Workers with automatic concurrency in simulated time. Their jobs use one service, which has a number of places."""
+"""Simulates workers with automatic concurrency, whose jobs all use one service of limited capacity (`places`)."""
 
 from __future__ import annotations
 
@@ -39,10 +39,12 @@ class SimulatedWorker:
 
 @dataclass
 class Simulation:
-    """The service makes jobs wait for a place, unless it `refuses` them. The backlog is endless, unless `arrivals`
-    gives the jobs a second at each time. `trickle` more jobs a second are quick, go first and need no place.
-    With `is_fatal`, a job that fails is dead. Each running job makes the worker's event loop `lateness_s` later, and a
-    job waits for the loop twice.
+    """A simulated service and its workers.
+
+    A full service makes jobs wait, unless it `refuses` them. The backlog is endless, unless `arrivals` returns the jobs
+    per second at each time. `trickle` adds that many quick jobs per second, which go first and skip the service. With
+    `is_fatal`, a failed job is dead. Each running job adds `lateness_s` of lag to the worker's event loop, and a job
+    waits for the loop twice.
     """
 
     jobs: Jobs
@@ -63,7 +65,7 @@ class Simulation:
         self.now = 0.0
         self.failures = 0
         self.history: list[tuple[float, int, int]] = []
-        """Ten times a second: the time, the slots of all workers, and the places in use."""
+        """Sampled ten times a second: the time, the slots of all workers, and the places in use."""
         self._random = Random(self.seed)
         self._epoch = self._random.uniform(0, 1e6)
         self._events: list[tuple[float, int, Callable[[], None]]] = []

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-# The headless shell is the same engine, at less cost.
+# The headless shell has the same engine and uses fewer resources.
 NAMES = ("chromium-headless-shell", "chromium")
 CHROMIUM = next(filter(None, map(shutil.which, NAMES)), None)
 
@@ -43,7 +43,7 @@ def expect(actual: Any, message: str | None = None) -> Any:
 
 @contextmanager
 def shared_browser() -> Iterator[asyncio.Runner]:
-    """Start the browser that `browsing` uses. It belongs to one loop, so its tests are run by the runner given here."""
+    """Start the browser that `browsing` uses. It is tied to one event loop, so tests must use the yielded runner."""
     playwright = pytest.importorskip("playwright.async_api", reason="browser tests need Playwright, from the dev group")
     playwright.expect.set_options(timeout=60_000)
     with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
@@ -74,7 +74,7 @@ async def browsing(url: str, **options: Any) -> AsyncIterator[Any]:
 
 
 async def check_looks(page) -> list[str]:
-    """Return what is wrong with a page, wide and light, and then narrow and dark."""
+    """Return a page's accessibility and layout problems, first wide in light mode, then narrow in dark mode."""
     wide = page.viewport_size
     await page.evaluate("document.querySelectorAll('details').forEach((each) => { each.open = true })")
     found = await serious(page)
@@ -90,7 +90,7 @@ async def check_looks(page) -> list[str]:
 
 
 async def serious(page: Any, *rules: str) -> list[str]:
-    """Return what axe-core finds serious or critical, by all its rules or the given ones."""
+    """Return the serious and critical violations that axe-core finds, using all its rules or only `rules`."""
     if not await page.evaluate("'axe' in window"):
         await page.evaluate(files("axe_playwright_python").joinpath("axe.min.js").read_text("utf-8"))
     return await page.evaluate(
@@ -121,7 +121,7 @@ async def drag(element: Any, right: float, down: float = 0, *, finger: bool = Fa
 
 
 async def picture(page: Any, name: str, height: int | None = None) -> None:
-    """Take a picture for the manual, or of its upper part, if ECHOMQ_TEST_PICTURES names a folder."""
+    """Take a screenshot for the manual, cropped to `height`, if ECHOMQ_TEST_PICTURES names a folder."""
     if folder := os.environ.get("ECHOMQ_TEST_PICTURES"):
         clip = height and {"x": 0, "y": 0, "width": page.viewport_size["width"], "height": height}
         await page.screenshot(path=Path(folder, f"{name}.png"), clip=clip)

@@ -1,6 +1,6 @@
-"""Runs the protocol's calls on a raw client, without any connector, and sets scenes up with plain commands.
+"""Runs protocol calls on a raw client, without a connector, and sets up test state with plain commands.
 
-With `$ECHOMQ_TEST_WIRE=6` as native commands, and as the scripts to which these leave a call.
+With `$ECHOMQ_TEST_WIRE=6`, calls run as native commands and fall back to their scripts where needed.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from support.servers import wire_6
 T = TypeVar("T")
 
 PAST = 1_000
-"""A score long ago: what a test gives to a lease or a run-at that is to have passed."""
+"""A score in the distant past, which makes a lease expired or a scheduled job due."""
 
 _READ = {
     b"hash": ("HGETALL",),
@@ -30,11 +30,11 @@ _READ = {
     b"set": ("SMEMBERS",),
     b"string": ("GET",),
 }
-"""What reads a key of each type."""
+"""The command that reads each type of key."""
 
 
 def with_args(call: Call[T], changes: Mapping[int, Arg]) -> Call[T]:
-    """The call with some of its arguments put in by hand, past what its builder would refuse."""
+    """Return the call with some arguments replaced, bypassing its builder's validation."""
     args = list(call.args)
     for index, value in changes.items():
         args[index] = value
@@ -53,7 +53,7 @@ class Runner:
         return self.client.execute(*words)
 
     def reply(self, call: Call[Any]) -> Any:
-        """What the server answers to a call, undecoded; an error is returned, not raised."""
+        """Return the undecoded reply to a call. An error is returned, not raised."""
         words = call.native_words() if wire_6() else call.words()
         self.client.send(*words)
         reply = self.client.receive()
@@ -67,21 +67,21 @@ class Runner:
         return reply
 
     def run(self, call: Call[T]) -> T:
-        """The decoded answer; a refusal is raised."""
+        """Return the decoded reply, or raise the server's error."""
         outcome = self.outcome(call)
         if isinstance(outcome, ServerError):
             raise outcome
         return outcome
 
     def outcome(self, call: Call[T]) -> T | ServerError:
-        """The decoded answer; a refusal is returned."""
+        """Return the decoded reply, or the server's error."""
         reply = self.reply(call)
         if isinstance(reply, ReplyError):
             return from_reply(str(reply), verb=call.verb, subject=call.subject, token=call.token)
         return call.decode(reply)
 
     def finish(self, plan: Plan[T]) -> T:
-        """The result of a plan, call by call; a refusal is thrown into it."""
+        """Run a plan's calls and return its result. Server errors are thrown into the plan."""
         try:
             call = next(plan)
             while True:
@@ -97,7 +97,7 @@ class Runner:
 
 
 class Scene:
-    """One queue of a server, looked at and arranged with plain commands."""
+    """One queue on a server, inspected and set up with plain commands."""
 
     def __init__(self, runner: Runner, queue: str) -> None:
         self.queue = queue
@@ -112,7 +112,7 @@ class Scene:
         self.mint = self.minter.mint
 
     def refusal(self, call: Call[Any]) -> ServerError:
-        """The refusal that a call meets, having written nothing."""
+        """Check that the server refuses a call without writing anything, and return the error."""
         before = self.dump()
         outcome = self.outcome(call)
         assert isinstance(outcome, ServerError), f"{call.verb} answered {outcome!r}"
@@ -140,7 +140,7 @@ class Scene:
         return dict(self.execute("HGETALL", self.keys.job(job_id)))
 
     def places(self, job_id: str) -> list[str]:
-        """The sets that hold an id, lanes by their key's name."""
+        """Return the names of the sets that hold an id. A lane is named by its key."""
         return self.snapshot().holding(job_id)
 
     def score(self, place: str, job_id: str) -> int | None:
@@ -149,32 +149,32 @@ class Scene:
         return None if score is None else int(score)
 
     def tokens(self) -> int:
-        """How many wake tokens lie there."""
+        """Return the number of wake tokens in the queue."""
         count: int = self.execute("LLEN", self.keys.wake)
         return count
 
     def drop_tokens(self) -> None:
-        """No wake token is left."""
+        """Delete all wake tokens."""
         self.execute("DEL", self.keys.wake)
 
     def lapse(self, *job_ids: str) -> None:
-        """The leases of these jobs have ended, in this order."""
+        """Expire the leases of these jobs, in this order."""
         for i, job_id in enumerate(job_ids):
             assert self.execute("ZADD", self.keys.active, "XX", "CH", PAST + i, job_id) == 1
 
     def fall_due(self, *job_ids: str) -> None:
-        """These scheduled jobs are due, in this order."""
+        """Make these scheduled jobs due, in this order."""
         for i, job_id in enumerate(job_ids):
             assert self.execute("ZADD", self.keys.schedule, "XX", "CH", PAST + i, job_id) == 1
 
     def ghost(self, place: str, score: int = 0) -> str:
-        """A member of a set without a row."""
+        """Add an id that has no row to a set, and return the id."""
         job_id = self.mint()
         self.execute("ZADD", self.keys.base + place, score, job_id)
         return job_id
 
     def into_lane(self, group: str, *job_ids: str, payload: str = "p") -> None:
-        """Jobs that wait in a lane, as an admission to it leaves them."""
+        """Write pending jobs into a lane, as an admission would."""
         for job_id in job_ids:
             fields = ("state", "pending", "attempts", 0, "payload", payload, "group", group)
             self.execute("HSET", self.keys.job(job_id), *fields)

@@ -1,4 +1,4 @@
-"""When the server made a worker's claims, by its own clock. A busy machine delays a job's start, but not this."""
+"""The server's timestamps of a worker's claims. Unlike a job's start time, they don't lag on a busy machine."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from echomq.protocol import replies
 
 
 class ClaimTimes:
-    """Notes the time in the reply of each claim that this process decodes from now on."""
+    """Records the timestamp of each claim reply that this process decodes from now on."""
 
     def __init__(self) -> None:
         self._times: dict[tuple[str, int, bytes], int] = {}
@@ -24,9 +24,9 @@ class ClaimTimes:
         replies.Claims, replies.RatedClaims = partial(noting, replies.Claims), partial(noting, replies.RatedClaims)
 
     def of_current_job_ms(self) -> int:
-        """Call this once in a run."""
+        """Return the current job's claim time. Call this only once per run."""
         return self.of_ms(current_job()._claimed)
 
     def of_ms(self, claimed: replies.Claimed) -> int:
-        """Call this once for a claim."""
+        """Return a claim's time. Call this only once per claim."""
         return self._times.pop((claimed.id, claimed.attempts, claimed.payload))

@@ -20,7 +20,7 @@ _NAME = re.compile(rb'\{"v":1,"job":("[^"]*")')
 
 
 def store_other_job(client: RawClient, queue: str, job_id: str, state: str) -> None:
-    """Store another job under this id. It waits for a distant time, or has completed and left only its result."""
+    """Store another job under this id: one scheduled far ahead, or a completed one of which only the result is left."""
     k = keys(queue)
     if state == "completed":
         client.execute("SET", k.subkey(job_id, "result"), '"the other result"', "EX", 3_600)

@@ -33,7 +33,7 @@ class Lockstep:
         self._free = False
 
     async def job(self, label: object) -> None:
-        """Note `label` in `order`, and wait for this job's turn to end."""
+        """Append `label` to `order`, and wait for this job's turn to finish."""
         self.order.append(label)
         if not self._free:
             self._running.append(turn := asyncio.Event())
@@ -60,10 +60,10 @@ class ConsumerScene:
         self.dial = ConnectionFactory(server.url)
         self.raw = server.client()
         self.seen: list[Claimed] = []
-        """What the handler `note` was given."""
+        """The jobs that the handler `note` has received."""
 
     def reconnect(self) -> None:
-        """A fresh raw client, after the server was gone."""
+        """Replace the raw client after a server restart."""
         self.raw.close()
         self.raw = self.server.client()
 
@@ -114,7 +114,7 @@ class ConsumerScene:
         return dict(zip(texts[::2], texts[1::2], strict=True))
 
     def size(self, name: str) -> int:
-        """The members of a sorted set, or the length of the wake list."""
+        """Return the size of a sorted set, or the length of the wake list."""
         count: int = self.raw.execute("LLEN" if name == "wake" else "ZCARD", self.key(name))
         return count
 
@@ -140,7 +140,7 @@ class ConsumerScene:
         return cut
 
     async def note(self, job: Claimed) -> None:
-        """A handler that remembers what it was given."""
+        """A handler that appends each job to `seen`."""
         self.seen.append(job)
 
     @asynccontextmanager

@@ -47,7 +47,7 @@ for line in sys.stdin:
 
 
 class User:
-    """A process that uses a folder's server until it is told to leave or killed."""
+    """A process that uses a folder's server until it is told to exit or is killed."""
 
     def __init__(self, home: Path, *args: str) -> None:
         self.process = subprocess.Popen(
@@ -69,12 +69,12 @@ class User:
         self.process.stdin.flush()
 
     def kill(self) -> None:
-        """Kill it with SIGKILL."""
+        """Kill the process with SIGKILL."""
         self.process.kill()
         self.leave()
 
     def leave(self) -> None:
-        """Let it end by itself."""
+        """Close the process's input, and wait for it to exit."""
         self.process.communicate()
 
 
@@ -113,7 +113,7 @@ def call(home: Path, *words: str | bytes | int) -> Any:
 
 
 def is_free(path: Path) -> bool:
-    """Whether nobody holds that lock."""
+    """Whether no process holds a lock on this file."""
     if not path.exists():
         return True
     with path.open("r+b") as file:
@@ -130,7 +130,7 @@ def is_gone(home: Path) -> bool:
 
 
 def starts(home: Path) -> int:
-    """How many servers the folder has had."""
+    """Return how many times a server was started in the folder."""
     return (home / server_supervisor.SUPERVISOR_LOG).read_text().count(": started server")
 
 

@@ -1,6 +1,6 @@
-"""A call of every verb that writes, where each of its ways has something to do, and a look at all keys of its queue.
+"""A call for each code path of every verb that writes, and helpers that read all keys of its queue.
 
-Whatever a test holds to all verbs, it holds to these. The setup of a call uses verbs that are sound by then.
+Tests that check a property of all verbs use these calls. Each call's setup runs other verbs, assumed to work.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ Verb = Callable[[Scene], Call[Any]]
 
 
 def _active_jobs(scene: Scene, count: int = 2) -> list[str]:
-    """So many active jobs, and one more that waits."""
+    """Add `count` active jobs and one pending job. Return the active ids."""
     ids = enqueue(scene, count + 1)[:count]
     scene.run(jobs.claim_many(scene.queue, count))
     return ids
@@ -71,7 +71,7 @@ def _cancelled(scene: Scene, job_id: str) -> str:
 
 
 def _active_lane_job(scene: Scene) -> str:
-    """The one job that a lane may have active; another waits there."""
+    """Return the active job of a lane with a limit of 1, in which another job is pending."""
     job_id = in_lane(scene)
     in_lane(scene)
     scene.run(lanes.limit(scene.queue, A, 1))
@@ -138,7 +138,7 @@ def _active_with_a_key(scene: Scene) -> str:
 
 
 def _awaited(scene: Scene) -> str:
-    """A job with a key, for which its lane waits; another is behind it."""
+    """Return a job with a deduplication key, for whose retry its lane waits. Another job is behind it."""
     job_id = _active_with_a_key(scene)
     _ruled(scene)
     scene.run(_retry_in_order(scene, job_id))
@@ -168,7 +168,7 @@ def _registered(scene: Scene) -> str:
 
 
 def _busy(scene: Scene) -> str:
-    """A queue that is drained, razed or opened: jobs flat, in a lane and scheduled, and one that has died."""
+    """Fill a queue with flat, laned, scheduled and dead jobs, for verbs that act on a whole queue."""
     dead(scene)
     later(scene)
     in_lane(scene)
@@ -177,7 +177,7 @@ def _busy(scene: Scene) -> str:
 
 
 def _flow(scene: Scene, on_death: OnDeath = OnDeath.FAIL_PARENT) -> tuple[str, str]:
-    """Parent and child, which is active."""
+    """Return the ids of a parent and its active child."""
     root = Node(scene.queue, scene.mint(), b"p", (Node(scene.queue, scene.mint(), b"c", on_death=on_death),))
     scene.finish(flows.add(root))
     scene.run(jobs.claim(scene.queue))
@@ -185,7 +185,7 @@ def _flow(scene: Scene, on_death: OnDeath = OnDeath.FAIL_PARENT) -> tuple[str, s
 
 
 def _options(*, timed: bool, **more: Any) -> Any:
-    """A lane with its rule and a priority, as a flow's node or a callback has them."""
+    """Return options with a lane, a lane rule and a priority, for a flow's node or a callback."""
     delay_ms = HOUR if timed else None
     return admission.options_of(delay_ms=delay_ms, group=A, lane_text="a", lane_rule=RULE, priority=5, **more)
 
@@ -259,7 +259,7 @@ def _cron_run(scene: Scene, options: bool) -> Call[Any]:
 
 
 def _rest(scene: Scene) -> Call[Any]:
-    """The call of obliterate that deletes what its walk of the server's keys has found."""
+    """Return the call with which obliterate deletes the keys that its scan has found."""
     orphan = scene.keys.base + "de:k"
     scene.execute("SET", orphan, "x")
     plan = admin.obliterate(scene.queue)
@@ -270,7 +270,7 @@ def _rest(scene: Scene) -> Call[Any]:
 
 
 def _then(step: Any, build: Callable[[], Call[Any]]) -> Call[Any]:
-    """The call that is built when a step has been made."""
+    """Return `build()`. The argument `step` only serves to run setup code first."""
     del step
     return build()
 
@@ -584,7 +584,7 @@ def kept(scene: Scene) -> dict[bytes, tuple[bytes, bool]]:
 
 
 def put_back(scene: Scene, keys: dict[bytes, tuple[bytes, bool]]) -> None:
-    """The queue holds exactly these keys again."""
+    """Restore the queue to exactly these keys."""
     text = """for _, key in ipairs(redis.call('KEYS', ARGV[1])) do redis.call('DEL', key) end
         for i = 2, #ARGV, 3 do redis.call('RESTORE', ARGV[i], ARGV[i + 2], ARGV[i + 1]) end"""
     words = [word for key, (value, ttl) in keys.items() for word in (key, value, HOUR if ttl else 0)]

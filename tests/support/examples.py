@@ -14,7 +14,7 @@ def run(server: Server, *words: str) -> str:
     """Run Python in the repository's root with warnings as errors, and return its stdout."""
     done = python("-X", "dev", "-W", "error", *words, folder=ROOT, ECHOMQ_URL=server.url)
     assert done.returncode == 0, done.stderr
-    assert "ResourceWarning" not in done.stderr  # it closed everything it opened
+    assert "ResourceWarning" not in done.stderr  # the program closed everything it opened
     return done.stdout
 
 

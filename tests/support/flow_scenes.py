@@ -1,4 +1,4 @@
-"""What the tests of flows build and look at: nodes, ends of children, the subkeys of a parent."""
+"""Helpers for flow tests: build nodes, finish children, and read a parent's subkeys."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def node(scene: Scene, *children: Node, dies: OnDeath = OnDeath.FAIL_PARENT, pay
 
 
 def deep(scene: Scene, levels: int) -> list[Node]:
-    """A flow of one node a level, the deepest first."""
+    """Return the nodes of a flow with one node per level, deepest first."""
     chain = [node(scene)]
     while len(chain) < levels:
         chain.append(node(scene, chain[-1]))
@@ -26,12 +26,12 @@ def deep(scene: Scene, levels: int) -> list[Node]:
 
 
 def add(scene: Scene, root: Node) -> list[Admission]:
-    """The answers in the order of the walk, parents first."""
+    """Add a flow, and return its admissions in traversal order, parents first."""
     return list(scene.finish(flows.add(root)).values())
 
 
 def add_in_part(scene: Scene, root: Node, adds: int) -> None:
-    """Adds a flow whose caller dies after so many calls that write."""
+    """Add part of a flow, as if the sender died after `adds` calls of `flow add`."""
     plan = flows.add(root)
     call = next(plan)
     while adds:
@@ -47,7 +47,7 @@ def claimed(scene: Scene) -> dict[str, Claimed]:
 
 
 def begun(scene: Scene, *children: Node, at: Scene | None = None) -> Node:
-    """A root over these children that is added, with what can be claimed of its queue, or of another one, active."""
+    """Add a root with these children, and claim all claimable jobs in its queue, or in the queue of `at`."""
     root = node(scene, *children)
     add(scene, root)
     claimed(scene if at is None else at)
@@ -68,7 +68,7 @@ def complete(scene: Scene, each: Node, token: int = 1, result: bytes = b"") -> N
 
 
 def finish(scene: Scene, each: Node, result: bytes = b"", token: int = 1) -> None:
-    """Completed, with a signal when its parent lies elsewhere."""
+    """Complete a job whose parent may be in another queue."""
     done = jobs.Finished(each.id, token, result)
     (answer,) = scene.run(jobs.complete_many(scene.queue, [done]))
     assert answer in (Completion.SIGNALLED, Completion.RETIRED)
@@ -90,7 +90,7 @@ def outbox(scene: Scene) -> list[bytes]:
 
 
 def deliver(scene: Scene) -> int:
-    """Everything in a queue's outbox, as one pump would; gives how many."""
+    """Deliver every entry in a queue's outbox, as a pump would, and return the count."""
     count = 0
     while entries := scene.run(flows.outbox(scene.queue)):
         for entry in entries:
@@ -101,7 +101,7 @@ def deliver(scene: Scene) -> int:
 
 
 def finish_later(scene: Scene) -> None:
-    """What a worker does about interrupted flows once their senders' time is over."""
+    """Finish interrupted flows, as a worker does once their senders' deadline has passed."""
     for digest in scene.execute("ZRANGE", scene.keys.flow_backups, 0, -1):
         overdue = "#!lua flags=allow-oom\nreturn redis.call('ZADD', KEYS[1], 0, ARGV[1])"
         scene.execute("EVAL", overdue, 1, scene.keys.flow_backups, digest)
@@ -122,12 +122,12 @@ def work_off(*scenes: Scene) -> list[str]:
 
 
 def everything(scene: Scene) -> dict[bytes, Any]:
-    """All keys of the server but the hints."""
+    """Return all queue keys on the server except `wake` and `turn`."""
     return {key: value for key, value in scene.dump().items() if not key.endswith((b":wake", b":turn"))}
 
 
 def beside(scene: Scene, name: str) -> Scene:
-    """Another queue, whose ids come from the same mint."""
+    """Return a scene for another queue that shares this scene's minter."""
     other = Scene(scene.runner, scene.queue + name)
     other.minter, other.mint = scene.minter, scene.mint
     return other
@@ -160,4 +160,4 @@ DEATHS: dict[str, Callable[[Scene, Node], Any]] = {
         scene.finish(admin.drain(scene.queue, scheduled=True)),
     ),
 }
-"""Ways for a child that is active to die for good."""
+"""The ways in which an active child can die."""

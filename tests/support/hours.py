@@ -10,11 +10,11 @@ ALWAYS = Hours("00:00-24:00", tz="UTC")
 
 
 def span_from_now(first: float, last: float) -> str:
-    """Return the span from and to so many hours from now, in UTC."""
+    """Return the time span from `first` to `last` hours from now, in UTC."""
     now = datetime.now(UTC)
     return "-".join(f"{now + timedelta(hours=each):%H:%M}" for each in (first, last))
 
 
 def hours_from_now(first: float, last: float) -> Hours:
-    """Return hours that are open every day, from and to so many hours from now."""
+    """Return hours that are open daily from `first` to `last` hours from now."""
     return Hours(span_from_now(first, last), tz="UTC")

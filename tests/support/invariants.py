@@ -1,4 +1,4 @@
-"""The tests' own eye on the invariants of protocol §12.1: everything is read by a raw client."""
+"""An independent check of the invariants of protocol §12.1, which reads everything with a raw client."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ def queues_on(client: RawClient) -> set[str]:
 
 
 def snapshot(client: RawClient, queue: str) -> Snapshot:
-    """Everything that lies on the server under one queue."""
+    """Read everything that the server stores for one queue."""
     escaped = re.sub(r"([*?\[\]\\^])", r"\\\1", queue)
     return snapshot_of(client, queue, client.execute("KEYS", f"emq:{{{escaped}}}:*"))
 
 
 def snapshot_of(client: RawClient, queue: str, keys: list[bytes]) -> Snapshot:
-    """The same, when all the keys of the queue are known."""
+    """Like `snapshot`, for a queue whose keys are already listed."""
 
     def execute_all(commands: list[tuple[Any, ...]]) -> list[Any]:
         replies = client.execute_all(commands)

@@ -1,4 +1,4 @@
-"""Jobs in every place of a queue, and a queue that is full of everything; by verbs, for the tests of verbs."""
+"""Helpers for verb tests, which use verbs to put a job in each place or to fill a queue with every kind of data."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ A = lanes.lane_id("a")
 
 
 def found(scene: Scene, *, mend: bool = False) -> list[Breach]:
-    """What an audit finds."""
+    """Return the violations that an audit finds."""
     return list(scene.finish(audit.audit(scene.queue, mend=mend)))
 
 
@@ -62,7 +62,7 @@ def held(scene: Scene) -> str:
 
 
 def nowhere(scene: Scene) -> str:
-    """A row that says pending, in no place."""
+    """Add a job whose row says pending, but whose id is in no set."""
     job_id = admitted(scene)
     scene.execute("ZREM", scene.keys.pending, job_id)
     return job_id
@@ -79,7 +79,7 @@ PLACES: dict[str, Callable[[Scene], str]] = {
 
 
 def full(scene: Scene) -> None:
-    """Everything that a queue can hold, in every place."""
+    """Fill a queue with every kind of data, and with jobs in every place."""
     q = scene.queue
     for place in PLACES.values():
         place(scene)

@@ -13,7 +13,7 @@ QUEUE_KEY = re.compile(r"emq:\{([^{}\s\0]+)\}:(.+)", re.DOTALL)
 _JOB = r"job:JOB[0-9A-Za-z]{11}"
 _LANE = r"g:[A-Z]{3}[0-9A-Za-z]{11}:pending"
 
-# Of a queue, after its base: pattern, type, whether it must have a TTL.
+# A queue's keys, without the base: pattern, type, and whether a TTL is required.
 _OF_QUEUE: list[tuple[str, str, bool]] = [
     (_JOB, "hash", False),
     (_JOB + ":logs", "list", False),
@@ -60,7 +60,7 @@ _OF_QUEUE: list[tuple[str, str, bool]] = [
     ("workers:.+", "hash", False),
 ]
 
-# Of the deployment: the whole key.
+# The deployment's keys, with patterns that match the whole key.
 _OF_DEPLOYMENT: list[tuple[str, str, bool]] = [
     (r"\{emq\}:(version|data_id)", "string", False),
     (r"\{emq\}:queues(:scan)?", "hash", False),
@@ -104,13 +104,13 @@ def databases(client: RawClient) -> list[int]:
 
 
 def strays(client: RawClient) -> list[str]:
-    """What lies on the server that the registry does not know, or knows as something else."""
+    """Describe each key that is not in the registry, has the wrong type, or lacks a required TTL."""
     keys = sorted(set(all_keys(client)))
     replies = iter(client.execute_all([(word, key) for key in keys for word in ("TYPE", "PTTL")]))
     out: list[str] = []
     for key, kind, pttl in ((key, next(replies).decode(), next(replies)) for key in keys):
         if kind == "none":
-            continue  # it expired since
+            continue  # the key expired after the scan
         rule = _rule_for(key)
         if rule is None:
             out.append(f"{key} ({kind}) is not in the registry of protocol §2")

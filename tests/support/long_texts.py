@@ -1,4 +1,4 @@
-"""What earlier versions could store: texts far beyond every limit."""
+"""Texts far beyond every length limit, which earlier versions could store."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ LONG = "x" * 1_000_000
 
 
 def store_long_texts(run: Callable[[Call[Any]], object], queue: str) -> str:
-    """Add a job in a paused lane, and a schedule, both with endless names. Return the job's id."""
+    """Add a job in a paused lane, and a schedule, both with very long names. Return the job's id."""
     job_id, group = mint(), lanes.lane_id(LONG)
     sent = admission.admit(queue, job_id, b"p", group=group)
     run(replace(sent, args=(*sent.args[:5], LONG, 0, "keep", LONG)))

@@ -1,4 +1,4 @@
-"""Limits that only end a hang grow with the machine's load, so that they do not fail work that waits for a core."""
+"""Scales the timeouts that guard against hangs by the machine's load, so that tests don't fail on a busy machine."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _MOST_TIMES = 5
 
 
 def stretched(seconds: float) -> float:
-    """Return a limit times the number of processes that have shared a core lately, between once and five times."""
+    """Return `seconds` multiplied by the load average per core, with a factor between 1 and 5."""
     return seconds * min(max(os.getloadavg()[0] / (os.cpu_count() or 1), 1), _MOST_TIMES)
 
 

@@ -41,7 +41,7 @@ def follow(page: Path, folder: Path, changes: dict[str, str] | None = None) -> l
     the page's end. `changes` replaces text in commands, such as a port.
     """
     files, typed, environment = {}, [], {**os.environ, "NO_COLOR": "1", "TERM": "xterm"}
-    # With it, `print` writes a text and its newline apart, and another process's line may come between them.
+    # Unbuffered, `print` writes the text and the newline separately, so another process's output can come between.
     environment.pop("PYTHONUNBUFFERED", None)
     with contextlib.ExitStack() as running:
         for language, block in _BLOCK.findall(page.read_text(encoding="utf-8")):
@@ -82,7 +82,7 @@ def _terminal(words: list[str], folder: Path, environment: dict[str, str]):
     with open(ours, encoding="utf-8") as screen:  # noqa: PTH123  (a descriptor)
 
         def lines() -> Iterator[str]:
-            with contextlib.suppress(OSError):  # how Linux says that the last writer has gone
+            with contextlib.suppress(OSError):  # raised on Linux once the last writer has closed the terminal
                 while line := screen.readline():
                     yield line
 
@@ -95,19 +95,19 @@ def _terminal(words: list[str], folder: Path, environment: dict[str, str]):
 
 
 def _expect(shown: list[str], lines: Iterator[str], command: str) -> None:
-    """Read until each shown line has come. Jobs run side by side, so any order will do."""
+    """Read until every line in `shown` has been printed. Jobs run concurrently, so the order does not matter."""
     printed = ""
     try:
         while shown:
             printed += (line := next(lines))
             if found := next((each for each in shown if is_shown_as(line, each)), None):
                 shown.remove(found)
-    except BaseException as error:  # the output's end, or the test's deadline
+    except BaseException as error:  # the output ended, or the test timed out
         raise AssertionError(f"{command} did not print {shown}, but:\n{printed}") from error
 
 
 def is_shown_as(line: str, shown: str) -> bool:
-    """Whether a line has the shown one's words, in their order, apart from ids and measured numbers."""
+    """Whether `line` contains the words of `shown` in order, ignoring ids and measurements."""
     words = iter(_words(line))
     return all(word in words for word in _words(shown))
 

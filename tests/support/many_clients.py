@@ -1,8 +1,8 @@
-"""Several clients at once: each runs random verbs of the same jobs on a connection of its own and keeps a ledger.
+"""Concurrent clients that run random verbs on the same jobs, each with its own connection and ledger.
 
-Nobody can foresee a reply here. What must hold is in the ledger: who was admitted, claimed, completed and removed.
-A server does one call at a time, so all that clients can do to each other is in the order of their calls. A seed draws
-that order too, and so repeats a run.
+Replies are unpredictable, so tests check the ledgers: which jobs were admitted, claimed, completed and removed. A
+server runs one call at a time, so clients affect each other only through the order of their calls. The seed determines
+that order too, which makes a run reproducible.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ REFUSALS = (StaleTokenError, StateError, LockedError, RateError)
 
 
 class Turns:
-    """Runs functions in threads, one thread at a time; at each `pass_on` a draw says which goes on."""
+    """Runs functions in threads, one thread at a time. Each `pass_on` may switch to a random thread."""
 
     def __init__(self, seed: str) -> None:
         self._random = Random(seed)
@@ -60,7 +60,7 @@ class Turns:
 
     def pass_on(self) -> None:
         me = self._turn
-        # Mostly the same thread goes on, so that another can stand still through several of its verbs.
+        # Usually the same thread continues, so that another can stay paused for several verbs.
         if self._random.random() < 0.2:
             self._draw()
             self._changed.wait_for(lambda: self._turn == me)
@@ -85,7 +85,7 @@ class TurnTaker(Runner):
 
 @dataclass
 class Pool:
-    """What the clients share: queues, jobs by queue, flows, jobs in anybody's hand, letters that were read."""
+    """The state that clients share: queues, jobs by queue, flows, claimed jobs and delivered parent notices."""
 
     queues: tuple[str, str]
     minter: Minter = field(default_factory=Minter)
@@ -97,7 +97,7 @@ class Pool:
 
 @dataclass
 class ExpectedJobs:
-    """What happened, as the answers say it."""
+    """A ledger of what happened, according to the server's replies."""
 
     admitted: Counter[tuple[str, str]] = field(default_factory=Counter)
     claimed: Counter[tuple[str, str, int]] = field(default_factory=Counter)
@@ -106,7 +106,7 @@ class ExpectedJobs:
     verbs: Counter[str] = field(default_factory=Counter)
 
     def add(self, other: ExpectedJobs) -> None:
-        """Another client's ledger too."""
+        """Merge another client's ledger into this one."""
         for mine, theirs in zip(self.books(), other.books(), strict=True):
             mine.update(theirs)
 
@@ -115,7 +115,7 @@ class ExpectedJobs:
 
 
 class RandomClient:
-    """One client."""
+    """A client that runs random verbs."""
 
     def __init__(self, runner: Runner, pool: Pool, seed: str) -> None:
         self.runner = runner
@@ -134,13 +134,13 @@ class RandomClient:
         ]
 
     def work(self, verbs: int) -> None:
-        """So many random verbs."""
+        """Run this many random verbs."""
         first, second = self.pool.queues
         for _ in range(verbs):
             self.random.choice(self.verbs)(first if self.random.random() < 0.75 else second)
 
     def run(self, call: Call[T]) -> T | None:
-        """The answer, or None for a refusal that the protocol knows."""
+        """Return the reply, or None if the call was refused with one of `REFUSALS`."""
         self.expected_jobs.verbs[call.verb] += 1
         answer = self.runner.outcome(call)
         if isinstance(answer, ServerError):
@@ -160,7 +160,7 @@ class RandomClient:
     # -- admission --------------------------------------------------------------------------------------------------
 
     def fresh(self, queue: str) -> str:
-        """A job's id: mostly a new one, else one that was sent before."""
+        """Return a job id: usually a new one, sometimes one that was sent before."""
         known = self.pool.jobs.setdefault(queue, [])
         if known and self.chance(0.3):
             return self.random.choice(known[-30:])
@@ -283,7 +283,7 @@ class RandomClient:
         self.took(queue, claims.jobs if claims else ())
 
     def hand(self) -> tuple[str, Claimed] | None:
-        """A job that somebody has claimed lately."""
+        """Return a job that any client has claimed recently."""
         return self.random.choice(self.pool.active_jobs[-25:]) if self.pool.active_jobs else None
 
     # -- settling ---------------------------------------------------------------------------------------------------
@@ -347,7 +347,7 @@ class RandomClient:
     # -- operators --------------------------------------------------------------------------------------------------
 
     def anybody(self, queue: str) -> str | None:
-        """A job that is or was in the queue: one of a flow, or one of the others."""
+        """Return a random recent job of the queue, which may belong to a flow or be gone already."""
         nodes = [n for root in self.pool.trees[-8:] for n in (root, *root.children) if n.queue == queue]
         known = [node.id for node in nodes] + self.pool.jobs.get(queue, [])[-20:]
         return self.random.choice(known) if known else None

@@ -55,7 +55,7 @@ def refuse(queue: str) -> Call[int]:
 
 
 def append(queue: str, text: str) -> Call[int]:
-    """The same as `note` by a plain command."""
+    """Like `note`, but as a plain command."""
     return Call("append", (key(queue, "notes"),), (text,), as_int, command="APPEND")
 
 

@@ -1,7 +1,7 @@
-"""Has the dashboard's pages wait for all that they read.
+"""Makes the dashboard's pages wait for all their data.
 
-A page answers within a moment with what it has, which on a busy machine may be nothing yet. Every test has patient
-pages; one that is about a page that does not wait shortens the limit in question, and holds up the reading itself.
+A page normally responds quickly with the data that it has so far, which on a busy machine may be none. Every test
+therefore lifts the time limits. A test of a timeout shortens the relevant limit and delays the read itself.
 """
 
 from __future__ import annotations

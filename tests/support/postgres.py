@@ -19,10 +19,10 @@ from support.servers import wait_until
 USER = "postgres"
 
 _QUICK = ("fsync=off", "shared_buffers=16MB")
-"""Without fsync a commit survives the end of the server, though not that of the machine."""
+"""Without fsync, a commit survives a crash of the server, but not of the machine."""
 
 _ENGLISH = ("--locale-provider=icu", "--icu-locale=en-US")
-"""Like most databases, these sort text as a dictionary does, and so job ids not by their age."""
+"""These options sort text in dictionary order, as most databases do, so job ids don't sort by age."""
 
 _ENDS_WITH_ITS_PARENT = 'exec 3<&0 </dev/null; (read -r _ <&3 || kill -QUIT $$) & exec "$@" 3<&-'
 """Runs a command, and signals it if the standard input ends without a line, as it does when the parent is killed."""
@@ -44,7 +44,7 @@ class Database:
 
     @property
     def url(self) -> str:
-        """For SQLAlchemy, blocking and awaited alike."""
+        """The SQLAlchemy URL, for both blocking and async engines."""
         return f"postgresql+psycopg://{USER}@/{self.name}?host={self.postgres.folder}"
 
     @property
@@ -65,7 +65,7 @@ class Database:
 class Postgres:
     """One PostgreSQL server without TCP. What was committed survives `crash` and `restart`.
 
-    `settings` replace the ones that make it small and quick.
+    `settings` replace the defaults, which make the server small and fast.
     """
 
     def __init__(self, settings: Sequence[str] = _QUICK) -> None:
@@ -74,7 +74,7 @@ class Postgres:
         if programs is None:
             raise RuntimeError("no PostgreSQL here: see CONTRIBUTING.md, Tests")
         self._programs = programs
-        # Short: a socket's path holds about 104 bytes.
+        # Keep the path short: a socket's path is limited to about 104 bytes.
         self.folder = Path(tempfile.mkdtemp(prefix="emq-pg-", dir="/tmp"))
         self._how: dict[str, Any] = {"cwd": self.folder, "env": {"PATH": os.defpath, "LC_ALL": "C"}}
         if os.geteuid() == 0:  # PostgreSQL refuses to run as root
@@ -92,17 +92,17 @@ class Postgres:
 
     @property
     def pid(self) -> int:
-        """The id of the process from which all its others come."""
+        """The id of the main server process."""
         assert self._process is not None
         return self._process.pid
 
     @property
     def log(self) -> str:
-        """What the server has said."""
+        """The contents of the server's log."""
         return (self.folder / "log").read_text(errors="replace")
 
     def start(self) -> Self:
-        """Start the server, the first time after `initdb`, and wait until it answers."""
+        """Start the server, running `initdb` first if needed, and wait until it responds."""
         server = [self._programs / "postgres", "-D", "data", "-k", self.folder, "-c", "listen_addresses="]
         server += [f"--{each}" for each in (*self._settings, "dynamic_shared_memory_type=mmap")]
         with (self.folder / "log").open("ab") as log:
@@ -131,29 +131,29 @@ class Postgres:
             return False
 
     def create_database(self) -> Database:
-        """Create an empty database, with a name that no other has."""
+        """Create an empty database with a unique name."""
         name = f"db{next(self._numbers)}"
         self._first.sql(f"create database {name}")
         return Database(self, name)
 
     def drop_database(self, database: Database) -> None:
-        """Drop a database, and end the connections that are left to it."""
+        """Drop a database, closing any remaining connections to it."""
         self._first.sql(f"drop database {database.name} with (force)")
 
     def crash(self) -> None:
-        """End it at once: connections break, open transactions are lost, and the next start has to recover."""
+        """Stop the server abruptly: connections break, open transactions are lost, and the next start runs recovery."""
         process, self._process = self._process, None
         if process is not None:
             process.send_signal(signal.SIGQUIT)
             process.communicate(b"\n", timeout=30)
 
     def restart(self) -> None:
-        """Crash it and start it again on the same data and socket."""
+        """Crash the server and start it again with the same data and socket."""
         self.crash()
         self.start()
 
     def stop(self) -> None:
-        """End it and remove its folder."""
+        """Stop the server and remove its folder."""
         self.crash()
         shutil.rmtree(self.folder, ignore_errors=True)
 

@@ -1,4 +1,4 @@
-"""A service address on loopback that can lead to another server, forget its connections, or lose a reply."""
+"""A loopback proxy that can switch to another server, silently stop forwarding, or lose a reply."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from support.servers import Server, free_port
 
 
 class Proxy:
-    """Forwards each new connection to `server`. With `hides_cluster`, its greeting names another mode."""
+    """Forwards each new connection to `server`. With `hides_cluster`, HELLO reports standalone mode."""
 
     def __init__(self, server: Server, *, hides_cluster: bool = False) -> None:
         self.server = server
         self._hides_cluster = hides_cluster
-        self._listener = socket.create_server(("127.0.0.1", free_port()))  # clients may retry it after it has closed
+        self._listener = socket.create_server(("127.0.0.1", free_port()))  # clients may retry after it closes
         self.url = f"valkey://127.0.0.1:{self._listener.getsockname()[1]}"
         self._sockets: list[socket.socket] = []
         self._forgotten: set[socket.socket] = set()
@@ -41,7 +41,7 @@ class Proxy:
         while not self._closing:
             client, behind = self._listener.accept()[0], socket.socket(socket.AF_UNIX)
             self._sockets += (client, behind)
-            with suppress(OSError):  # the pumps then close the client
+            with suppress(OSError):  # on failure, the forwarding threads close the client's socket
                 behind.connect(self.server.socket_path)
             for pair in ((client, behind), (behind, client)):
                 self._pumps.append(threading.Thread(target=self._pump, args=pair, daemon=True))

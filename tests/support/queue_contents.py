@@ -1,4 +1,4 @@
-"""What a queue holds beside its rows and places, read with plain commands, and where a model of it differs."""
+"""Reads a queue's keys other than its rows and places with plain commands, and compares them with the model."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def _hashed(reply: Any) -> dict[str, bytes]:
 
 
 def shelf(base: str, keys: Iterable[bytes], execute_all: ExecuteAll) -> dict[str, tuple[Any, int]]:
-    """The content and the instant of expiry (-1: none) of every key that the invariants do not read."""
+    """Return the content and expiry time (-1 for none) of every key that the invariants do not read."""
     names = [name for key in keys if not _elsewhere(name := key.decode().removeprefix(base))]
     words: list[tuple[Any, ...]] = []
     for name in names:
@@ -57,7 +57,7 @@ def shelf(base: str, keys: Iterable[bytes], execute_all: ExecuteAll) -> dict[str
 
 
 def expected(model: AdminModel) -> dict[str, Any]:
-    """The same keys as the model has them."""
+    """Return the keys that `shelf` should find, according to the model."""
     out: dict[str, Any] = {}
     for job_id, books in model.books.items():
         out[f"job:{job_id}:dependencies"] = b"%d" % books.left
@@ -78,7 +78,7 @@ def expected(model: AdminModel) -> dict[str, Any]:
 
 
 def _expires(name: str, model: AdminModel) -> bool | None:
-    """Whether a key must have an end; None where it does not matter."""
+    """Whether a key must have a TTL, or None if it does not matter."""
     if name.startswith("de:"):
         return model.claims[name[3:]][1]
     if match := _SUBKEY.fullmatch(name):
@@ -90,7 +90,7 @@ def _expires(name: str, model: AdminModel) -> bool | None:
 
 
 def differences(model: AdminModel, found: dict[str, tuple[Any, int]]) -> list[str]:
-    """Where the server's keys are not the model's; the end of a rate window is taken from it."""
+    """List the differences between the server's keys and the model. Copy the rate window's end into the model."""
     ours = expected(model)
     out = [
         f"{name}: the model has {ours.get(name)!r}, the server {found.get(name, (None, 0))[0]!r}"

@@ -1,6 +1,6 @@
-"""A blocking client that sends words and returns replies: the tests' own eye on a server.
+"""A minimal blocking client, with which tests inspect a server independently.
 
-It shares nothing with `echomq.wire`, so a fault there cannot hide itself.
+It shares no code with `echomq.wire`, so a bug there cannot hide itself.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class ReplyError(Exception):
 
 
 class RawClient:
-    """One connection, RESP2, bytes as they come."""
+    """One RESP2 connection that returns strings as undecoded bytes."""
 
     def __init__(self, address: str | tuple[str, int], timeout: float | None = 60.0) -> None:
         family = socket.AF_UNIX if isinstance(address, str) else socket.AF_INET
@@ -59,7 +59,7 @@ class RawClient:
         return reply
 
     def execute_all(self, commands: Iterable[Iterable[Word]]) -> list[Any]:
-        """Send many commands in one flight and return their replies, errors among them."""
+        """Send commands as a pipeline and return their replies. Errors are returned, not raised."""
         commands = list(commands)
         self.send_all(commands)
         return [self.receive() for _ in commands]

@@ -14,7 +14,7 @@ from echomq.wire.module_file import find_module, module_path
 
 
 def require_linux(feature: str) -> None:
-    """Skip the running test on other systems. `feature` says what it needs of Linux."""
+    """Skip the running test unless on Linux. `feature` names the Linux feature that the test needs."""
     if sys.platform != "linux":
         pytest.skip(f"needs Linux, for {feature}")
 

@@ -34,7 +34,7 @@ def entries(job: Job[Any]) -> set[str]:
 
 
 def death(job: Job[Any]) -> str:
-    """Why a job is dead, which it must be after its first failure."""
+    """Check that a job died on its first failure, and return its error."""
     info = job.info()
     assert (info.state, info.failures) == (State.DEAD, 1), info
     return info.error or ""

@@ -21,7 +21,7 @@ ENTRIES = [
 
 
 def waiting_order(mq: EchoMQ, wait: str = "signal") -> Job[Any]:
-    """Run it up to its last wait: `signal` without a timeout, `timeout`, `sleep` or `gather`."""
+    """Run an order until its last wait, which is `signal` (without a timeout), `timeout`, `sleep` or `gather`."""
 
     @mq.job(name="pack")
     def pack() -> None: ...

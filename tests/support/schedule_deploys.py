@@ -61,7 +61,7 @@ class Deployment:
         self.raw.execute("HSET", record, "runs", 7)
 
     def age_wait(self, queue: str, name: str, *, minutes: int, kept_up: bool = True) -> None:
-        """Make a schedule's wait so much older."""
+        """Move the start of a schedule's wait `minutes` into the past."""
         key = f"emq:{{{queue}}}:cron:{name}"
         since, seen = json.loads(self.raw.execute("HGET", key, "waiting"))
         ms = minutes * 60_000
@@ -82,7 +82,7 @@ def start(mq: EchoMQ, *, prune: bool = False) -> None:
 
 
 class Live:
-    """A worker on another host that has started. `source` stands for its code; `info` overrides its heartbeat."""
+    """A started worker on another host. `source` is its source digest; `info` overrides fields of its heartbeat."""
 
     def __init__(self, mq: EchoMQ, source: str = "", *, prune: bool = False, **info: Any) -> None:
         self.mq, self.sync, self._source, self._info = mq, ScheduleSync(mq, mq.queues, prune=prune), source, info

@@ -1,4 +1,4 @@
-"""One schedule `n` of a scene: put, read and fired, verb by verb."""
+"""Helpers that store, read and fire a scene's schedule `n`, one verb at a time."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def entry(scene: Scene, name: str = "n") -> ScheduleRecord:
 
 
 def put(scene: Scene, definition: ScheduleDefinition = LINE, *, late_ms: int = 10, **more: Any) -> int:
-    """A schedule whose slot was `late_ms` ago; gives that slot."""
+    """Store a schedule whose slot was `late_ms` ago, and return that slot."""
     slot = scene.now_ms() - late_ms
     call = cron.put(scene.queue, "n", definition, look(scene), slot_ms=slot, due_ms=slot, **more)
     assert scene.run(call) is True
@@ -52,15 +52,15 @@ def waiting(scene: Scene) -> int:
 
 
 def again(scene: Scene) -> int:
-    """The schedule is due once more; gives the slot."""
+    """Make the schedule due again, and return the slot."""
     before = scene.now_ms()
-    wait_until(lambda: scene.now_ms() > before)  # or two calls could give the same slot
+    wait_until(lambda: scene.now_ms() > before)  # otherwise two calls could return the same slot
     slot = scene.now_ms() - 5
     scene.execute("ZADD", scene.keys.cron, "XX", slot, "n")
     return slot
 
 
 def age_blockage(mq: EchoMQ, queue: str, name: str, *, minutes: int) -> None:
-    """Wait until a job holds a schedule up, and then make that seem to have begun so much earlier."""
+    """Wait until a job blocks a schedule, then move the start of the blockage `minutes` into the past."""
     words = ("XX", "INCR", -minutes * 60_000, name)
     wait_until(lambda: mq.run(Call("age", (keys(queue).metrics_blocked,), words, bool, command="ZADD")))

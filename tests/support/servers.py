@@ -1,7 +1,7 @@
 """Real servers for the tests, each a process of its own.
 
 `$ECHOMQ_TEST_SERVER` names the `Kind` that the `server` fixture starts. With `$ECHOMQ_TEST_WIRE=6` every server has the
-native module, and what connects to its `url` speaks wire 6.
+native module, and clients of its `url` use wire 6.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Kind(StrEnum):
 
 
 def wire_6() -> bool:
-    """Whether this run is about wire 6."""
+    """Whether this test run uses wire 6."""
     wire = os.environ.get("ECHOMQ_TEST_WIRE", "4")
     if wire not in ("4", "6"):
         raise RuntimeError(f"ECHOMQ_TEST_WIRE={wire}: it must be 4 or 6")
@@ -51,12 +51,12 @@ def wire_6() -> bool:
 
 
 def chosen() -> Kind:
-    """The server that this run is about."""
+    """Return the kind of server that this test run uses."""
     return Kind(os.environ.get("ECHOMQ_TEST_SERVER", Kind.VALKEY))
 
 
 def _in_package(package: str, pattern: str) -> Path | None:
-    # By the package's place only: importing it would load a client library that we do not use.
+    # Locate the package without importing it, which would load a client library that we do not use.
     spec = find_spec(package)
     for folder in (spec.submodule_search_locations or ()) if spec else ():
         for path in sorted(Path(folder).glob(pattern)):
@@ -89,7 +89,7 @@ def wait_until(condition: Callable[[], object], *, seconds: float = 40, what: st
 
 @contextlib.contextmanager
 def reserved_port() -> Iterator[int]:
-    """A loopback port that the system gives to nobody else, even while its server is down."""
+    """Reserve a loopback port, so that no other process gets it even while its server is down."""
     with socket.socket() as holder:
         holder.bind(("127.0.0.1", 0))
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -109,9 +109,9 @@ def free_port() -> int:
 class Server:
     """One server process on a private Unix socket, and on a loopback port when `tcp` is set.
 
-    It keeps its folder over `kill9` and `restart`, so an append-only file (`aof=True`) survives them. Whether it has
-    the native module, the package's own or the one that `module` is the path of, may change in between (`native`).
-    `environment` is added to ours.
+    The folder survives `kill9` and `restart`, and so does an append-only file (`aof=True`). Set `native` between starts
+    to add or remove the native module, which is the package's own unless `module` is a path. `environment` is added to
+    this process's environment.
     """
 
     def __init__(
@@ -129,7 +129,7 @@ class Server:
         if binary is None:
             raise RuntimeError(f"no {self.kind} binary here: see CONTRIBUTING.md, Servers")
         self.binary = binary
-        # Short: a socket's path holds about 104 bytes.
+        # Keep the path short: a socket's path is limited to about 104 bytes.
         self.folder = Path(tempfile.mkdtemp(prefix="emq-", dir="/tmp"))
         self.socket_path = str(self.folder / "s")
         self.port = free_port() if tcp else 0
@@ -140,7 +140,7 @@ class Server:
             *("--port", str(self.port), "--bind", "127.0.0.1"),
             *("--unixsocket", self.socket_path, "--unixsocketperm", "700"),
             *("--save", "", "--appendonly", "yes" if aof else "no", "--dir", str(self.folder)),
-            # With `everysec` a write is kept back while a slow disk syncs, and a crash loses what was answered.
+            # With `everysec`, writes are buffered while a slow disk syncs, so a crash can lose acknowledged ones.
             *("--appendfsync", "no"),
             *("--daemonize", "no", "--loglevel", "notice", *options),
         ]
@@ -149,12 +149,12 @@ class Server:
 
     @property
     def url(self) -> str:
-        """Where clients find it: by its Unix socket."""
+        """The URL of the server's Unix socket."""
         return f"unix://{self.socket_path}{self._wire}"
 
     @property
     def tcp_url(self) -> str:
-        """Where clients find it by TCP."""
+        """The URL of the server's TCP port."""
         if not self.port:
             raise RuntimeError("this server was started without tcp=True")
         return f"valkey://127.0.0.1:{self.port}{self._wire}"
@@ -177,11 +177,11 @@ class Server:
 
     @property
     def log(self) -> str:
-        """What the server has said."""
+        """The contents of the server's log."""
         return (self.folder / "log").read_text(errors="replace")
 
     def client(self, timeout: float = 60.0) -> RawClient:
-        """A raw client of its own; the caller closes it."""
+        """Return a new raw client, which the caller must close."""
         return RawClient(self.socket_path, timeout)
 
     def start(self) -> Self:
@@ -205,7 +205,7 @@ class Server:
     def _loads(self) -> tuple[str, ...]:
         if not self.native:
             return ()
-        from support.requirements import require_module  # here: it loads pytest, and programs use this file too
+        from support.requirements import require_module  # imported late: it loads pytest, which programs don't need
 
         return "--loadmodule", str(self._module or require_module())
 
@@ -217,27 +217,27 @@ class Server:
         return False
 
     def kill9(self) -> None:
-        """End it as a crash would."""
+        """Kill the server with SIGKILL, as in a crash."""
         process, self._process = self._process, None
         if process is not None:
             process.kill()
             process.wait()
 
     def restart(self) -> None:
-        """Crash it and start it again on the same folder and address."""
+        """Kill the server and start it again with the same folder and address."""
         self.kill9()
         self.start()
 
     def freeze(self) -> None:
-        """Stop it in its tracks: sockets stay open, nothing answers."""
+        """Suspend the server with SIGSTOP: its sockets stay open, but it does not respond."""
         os.kill(self.pid, signal.SIGSTOP)
 
     def thaw(self) -> None:
-        """Let a frozen server go on."""
+        """Resume a frozen server."""
         os.kill(self.pid, signal.SIGCONT)
 
     def stop(self) -> None:
-        """End it and remove its folder."""
+        """Kill the server and remove its folder."""
         self.kill9()  # a clean shutdown would wait for the server's next tick
         shutil.rmtree(self.folder, ignore_errors=True)
 

@@ -1,4 +1,4 @@
-"""A made-up shop with an hour of jobs behind it: what `make dash` shows, and what the dashboard's tests look at."""
+"""A fictional shop with an hour of job history, for `make dash` and the dashboard's tests."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from support import shop_stories
 
 TENANTS = ("acme", "globex", "initech", "umbrella")
 SERVED = ("mail", "images", "billing", "reports", "imports")
-"""Nobody serves the sixth queue, `webhooks`."""
+"""No worker serves the sixth queue, `webhooks`."""
 _SMTP_IS_BACK = Event()
 """Set by `make dash` once the shop is filled, so that running the dead mails again sends them."""
 _SMTP_IS_DOWN = Event()
@@ -97,7 +97,7 @@ def app(url: str) -> EchoMQ:
 
 @contextmanager
 def lively(url: str) -> Iterator[EchoMQ]:
-    """Fill an empty server and keep a worker running. Apart from schedules, nothing moves for ten minutes.
+    """Fill an empty server and keep a worker running. Apart from schedules, nothing changes for ten minutes.
 
     mail: 17 dead, 9 scheduled, 2 schedules. images: 5 dead, paused with 24 pending. billing: 4 retries, 6 scheduled, a
     schedule. reports: a flow that waits for one child, 2 schedules. imports: lane acme has a limit of 1, with 1 active
@@ -127,7 +127,7 @@ def lively(url: str) -> Iterator[EchoMQ]:
 
 @contextmanager
 def outage(mq: EchoMQ) -> Iterator[None]:
-    """Let all mail of a `lively` shop fail. Once the block has ended, it can be sent again.
+    """Make all mail of a `lively` shop fail until the block ends.
 
     mail: 8 more dead, and 50 retrying for about 15 minutes. One of those is the run of the schedule `receipts`, which
     skips its runs meanwhile.
@@ -206,7 +206,7 @@ def _write_history(mq: EchoMQ) -> None:
 
 
 def _write_failed_minutes(mq: EchoMQ, queue: str, name: str) -> None:
-    """Rewrite a job's last minutes, as if no attempt had succeeded."""
+    """Rewrite the last minutes of a job's history, as if no attempt had succeeded."""
     ring, fields = history.RINGS["hour"], []
     for ago in range(1, 7):
         period = time.time_ns() // 1_000_000 // ring.period_ms - ago

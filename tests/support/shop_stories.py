@@ -1,4 +1,4 @@
-"""Two stories for the made-up shop: an order that waits for its payment, and a nightly export that has failed."""
+"""Two examples for the fictional shop: an order that waits for its payment, and a nightly export that has failed."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ def raise_handler_error() -> None:
 def signal_handler(handler: Callable[[], object]) -> Iterator[Callable[[], None]]:
     """Yield a function with which another thread makes this one run `handler`, once.
 
-    It repeats the signal until the handler has begun: Python notices one that arrives just before a blocking system
+    The signal is repeated until the handler starts: Python notices one that arrives just before a blocking system
     call only when that call ends.
     """
     main, begun = threading.get_ident(), threading.Lock()

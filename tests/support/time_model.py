@@ -1,6 +1,6 @@
 """Random jobs that combine every option about time and order, and what the manual promises for them.
 
-Times are minutes from the start. The clock moves by tens, and every duration ends in a five. So no job starts near a
+Times are minutes from the start. The clock moves in steps of 10, and every duration ends in 5, so no job starts near a
 boundary, and the real time that a run takes does not matter.
 """
 
@@ -17,11 +17,11 @@ DURATIONS = (5, 25, 65, 305, 725, DAY + 5)
 
 @dataclass
 class Limits:
-    """Those of a lane or of the queue, and what has used them."""
+    """The limits of a lane or of the queue, and their current usage."""
 
     at_once: float = math.inf
     rate: tuple[int, int] | None = None
-    """So many starts in so many minutes."""
+    """The rate limit, as (starts, minutes)."""
     has_fixed_window: bool = False
     is_ordered: bool = False
     starts: list[int] = field(default_factory=list)
@@ -50,7 +50,7 @@ class ModelJob:
     delay: int
     expires: int | None
     hours: tuple[int, int] | None
-    """When they open each day, and for how long."""
+    """The minute at which the hours open each day, and how long they stay open."""
     script: list[tuple[str, int]]
     """How its runs end before the one that succeeds: `fail` or `snooze`, with a delay."""
     due: int = 0
@@ -120,7 +120,7 @@ class Model:
         return [job for job in self.jobs if not job.end and now < job.expiry]
 
     def _in_ordered_lane(self, lane: str | None, now: int) -> list[ModelJob]:
-        """Return the jobs that hold a place in it. A delayed job takes its place when it is due."""
+        """Return the jobs that hold a position in an ordered lane. A delayed job gets its position when it is due."""
         jobs = self.unfinished(now) if self.lanes[lane].is_ordered else []
         return [job for job in jobs if job.lane == lane and (job.runs or job.due <= now)]
 
@@ -144,7 +144,7 @@ class Model:
         ]
 
     def until_next_chance(self) -> int:
-        """Return the minutes until a job may start that may not now, or at most a day."""
+        """Return the minutes until a currently blocked job may start, at most a day."""
         held = self.may_start(self.now)
         waits = range(TICK, DAY, TICK)
         return next(

@@ -58,7 +58,7 @@ def orders(mq: EchoMQ, *kinds: str) -> list[Job[Any]]:
 
 
 def result_of(mq: EchoMQ, job: Job[Any]) -> Any:
-    """Run a job that is due to its end."""
+    """Run a due job to completion, and return its result."""
     while (info := job.info()).state != "completed":
         assert (info.failures, info.waits_for) == (0, None), info
         burst(mq)

@@ -41,11 +41,11 @@ METHODS = ("after", "at", "debounce", "throttle")
 """The options that are methods of a job. Their value here is the tuple of their arguments."""
 OF_A_SEND = {*METHODS, *BY_KEYWORD}
 USING = {"after": "run_after", "at": "run_after", "priority": "priority", "queue": "queue_name"}
-"""The options that the send of a Django task takes, with its words for them. The others go into `@task`."""
+"""The options that a Django task's send accepts, with Django's names for them. The others go into `@task`."""
 
 
 class Wait(Enum):
-    """What a cell yields. All the cells of an option share a queue, and so each run of the worker and the clock."""
+    """What a cell yields. An option's cells share a queue, so they also share each drain and clock change."""
 
     DRAIN = auto()
     LATER = auto()
@@ -56,7 +56,7 @@ Steps = Iterator[Wait]
 
 
 def note(tag: Any) -> bool:
-    """Write down a run, in a file since it may be in a job process. Return False if it is only a rehearsal."""
+    """Record a run in a file, which also works from a job process. Return False if the run is only a rehearsal."""
     runs = Path(os.environ["WAYS_FOLDER"], current_jobs()[0].name)
     if (rehearsal := runs.with_suffix(".rehearsal")).exists():
         if rehearsal.read_text() == "dies":
@@ -76,7 +76,7 @@ def note_each(tag: list[Any]) -> list[bool]:
 
 
 def step(tag: str, *, fails: bool = False) -> None:
-    """Any job around the one under test."""
+    """A helper job that runs before, after or beside the job under test."""
     if fails:
         raise RuntimeError(tag)
 
@@ -90,7 +90,7 @@ class Cell:
     given: Mapping[str, Any]
     """The options. A value that is a function is called with the cell."""
     in_definition: bool
-    """Whether to write them in `@mq.job`, even if a send takes them too."""
+    """Whether to pass the options to `@mq.job`, even if a send accepts them too."""
     does: Callable[[Cell, JobContext], object]
     """Called in each run of the job. `seen` has what it returned."""
     seen: list[Any] = field(default_factory=list)
@@ -98,7 +98,7 @@ class Cell:
     """What `listener` was called with."""
     declared: list[Every] = field(default_factory=list)
     followers: list[Any] = field(default_factory=list)
-    """Calls to send right after the job. A way that sends several at once takes them along."""
+    """Calls to send right after the job. A way that sends in bulk includes them in the same send."""
 
     def __post_init__(self) -> None:
         self.mq: EchoMQ = self.stage.mq
@@ -159,7 +159,7 @@ class Cell:
         return job
 
     def send(self, tag: str = "first") -> Steps:
-        """Send the job in this cell's way. It runs in the next drain, unless an option holds it."""
+        """Send the job in this cell's way. It runs in the next drain, unless an option delays it."""
         self.outcome = self.way.send(self, tag)
         if isgenerator(self.outcome):
             yield from self.outcome
@@ -182,23 +182,23 @@ class Cell:
 
 
 class Verdict(Enum):
-    """What becomes of an option that has no meaning."""
+    """What happens when an option does not apply to a way of sending."""
 
     REFUSED = auto()
-    """It raises where it is written, and nothing is sent."""
+    """Using the option raises an error, and nothing is sent."""
     FAILS = auto()
-    """It is written in the job itself, whose attempt fails of it."""
+    """The feature is used inside the job under test, and makes its attempt fail."""
     DIES = auto()
-    """It is written in a running job, which dies of it."""
+    """The option is used inside a running job, and that job dies as a result."""
     ASIDE = auto()
-    """The way sets it aside by its purpose, and the job runs at once."""
+    """The way ignores the option by design, and the job runs at once."""
     UNWRITTEN = auto()
-    """There is no place to write it."""
+    """The way has no means of passing the option."""
 
 
 @dataclass(frozen=True)
 class NoMeaning:
-    """Some options that have no meaning in a way, by the names of their probes or columns."""
+    """Options that do not apply to a way of sending, named by their probes or columns."""
 
     verdict: Verdict
     options: tuple[str, ...]
@@ -254,10 +254,10 @@ class Way:
     name: str
     send: Callable[[Cell, str], Any]
     without: tuple[NoMeaning, ...] = ()
-    """The first that names an option counts."""
+    """The options that don't apply. The first entry that names an option wins."""
     mode: str = "worker"
     defines: dict[str, Any] = field(default_factory=dict)
-    """What it needs in `@mq.job`."""
+    """The options that this way needs in `@mq.job`."""
     yields: bool = False
     """Whether the job under test is a generator."""
 
@@ -302,12 +302,12 @@ def gather(cell: Cell, what: Any) -> Any:
 
 
 def within(shape: Callable[[Any, Any], Any], by: Callable[[Cell, Any], Any] = enqueue) -> Callable[[Cell, str], Any]:
-    """Send a shape, which is made of the call under test, `it`, and any other call, `x`."""
+    """Return a sender for `shape`, a function of the call under test (`it`) and a helper call (`x`)."""
     return lambda cell, tag: by(cell, shape(cell.with_options().s(tag), cell.stage.step.s(tag)))
 
 
 def across(shape: Callable[[Any, Any], Any]) -> Callable[[Cell, str], Any]:
-    """The same, with the other calls in another queue."""
+    """Like `within`, but with the helper calls in another queue."""
     return lambda cell, tag: shape(
         cell.with_options().s(tag), cell.stage.step.options(queue=cell.other).s(tag)
     ).enqueue()
@@ -393,7 +393,7 @@ def flags(word: str, value: Any) -> list[str]:
 
 
 def command(cell: Cell, tag: str) -> None:
-    from echomq.cli import program  # which job processes need not load
+    from echomq.cli import program  # imported late, since job processes don't need it
 
     TERMINAL.mq = cell.mq
     words = [each for word, value in cell.sent.items() for each in flags(word, value)]
@@ -405,7 +405,7 @@ def command(cell: Cell, tag: str) -> None:
 
 
 def rehearsed(how: str, then: Callable[[Any], object]) -> Callable[[Cell, str], Steps]:
-    """Let a job end unrecorded, and act on it from an app that lacks its code, as an operator may."""
+    """Let a job finish without recording its run, then act on it from an app without its code, as an operator might."""
 
     def send(cell: Cell, tag: str) -> Steps:
         job = cell.with_options().enqueue(tag)
@@ -440,7 +440,7 @@ def django_task(cell: Cell, tag: str) -> None:
 
 
 def batch(name: str, send: Callable[[Cell, str], Any], *without: NoMeaning, mode: str = "worker") -> Way:
-    """A way for a batch function. It has a stage of its own, since its queue may have no other jobs."""
+    """Return a way for a batch function. It gets its own stage, since a batch queue must have no other jobs."""
     return Way(name, send, (*without, MANY), f"{mode} with batches", {"size": 4})
 
 
@@ -510,7 +510,7 @@ WAYS = (
 JOINS_LATER = re.compile(
     r"parent|later in a chain|chain (middle|last|fan-out)|chord body|^on_|callback|schedule|backfill|retry|send again"
 )
-"""The ways whose job is not in its lane when the send returns, or gives way there, so that later sends may pass it."""
+"""The ways whose job joins its lane after the send returns, or has a lower priority, so later sends may overtake it."""
 
 PARENT_EXISTS = {"large flow child", "child across queues", "item as a child", "gather", "parent in a gather"}
 """The ways whose job is added after its parent, which therefore dies if the job's id is taken just then."""

@@ -1,6 +1,6 @@
 """Apps with every kind of job, for the table in `tests/app/ways/test_running.py`.
 
-A job's first argument is the outcome that it is to have. Its function, hooks and dependencies record their events in
+A job's first argument is its intended outcome. Its function, hooks and dependencies record their events in
 the file that its second argument names, so that this works from a job process too.
 """
 

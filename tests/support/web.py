@@ -39,7 +39,7 @@ def over_http(url: str, path="/", *, method="GET", headers=None, body=None) -> R
 
 
 def by_wsgi(app, path="/", *, method="GET", headers=None, body=b"", prefix="", address="127.0.0.1", cut=False) -> Reply:
-    """With `cut`, the client leaves before the body ends."""
+    """Send a request to a WSGI application. With `cut`, the client disconnects before the body ends."""
     environ = {
         "REQUEST_METHOD": method,
         "SCRIPT_NAME": prefix.encode().decode("latin-1"),

@@ -52,7 +52,7 @@ class Program:
         os.write(self._keyboard, b"\x03")
 
     def wait(self, code: int | None = 0) -> str:
-        """Return the output when it has ended with that code, and so has every process that shares its pipe."""
+        """Wait until the program and all processes that share its pipe exit. Check the code and return the output."""
         ended_with = self.process.wait(stretched(100))
         wait_until(lambda: not self._reader.is_alive(), what="the end of its child processes")
         assert code in (None, ended_with), self.output

@@ -1,1 +1,1 @@
-"""`make chaos`: producers and workers under random faults, and a count of what became of every job."""
+"""`make chaos`: runs producers and workers under random faults, and checks the outcome of every job."""

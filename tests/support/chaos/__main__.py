@@ -44,7 +44,7 @@ def _inject(nemeses: Sequence[Nemesis], journal: Journal, over: threading.Event,
     def run(nemesis: Nemesis) -> None:
         try:
             nemesis.run()
-        except Exception:  # noqa: BLE001  (it fails the run, which is still counted)
+        except Exception:  # noqa: BLE001  (fails the run, but the results are still checked)
             journal.write("crashed", text=f"the nemesis: {traceback.format_exc()}")
             over.set()
 
@@ -68,7 +68,7 @@ def _settle(servers: Deployment, processes: Sequence[AppProcess], journal: Journ
         if behind:
             behind -= {event.get("period") for event in journal.read() if event.get("due", 0) > healed}
         left = [f"the schedule of every {period} s" for period in behind] + unfinished(servers)
-        # A callback may have been made after the keys were listed.
+        # A callback may have been added after the keys were listed.
         left = left or count.missing_callbacks(journal.read())
         if not left or time.monotonic() > end:
             break

@@ -1,4 +1,4 @@
-"""The app of a chaos run, and how its jobs write down their runs."""
+"""The app of a chaos run, and helpers that record its jobs' runs in the journal."""
 
 from __future__ import annotations
 
@@ -49,8 +49,8 @@ async def limited_run(job: str, shop: str | None, **facts: object) -> AsyncItera
             claim = {"shop": f"{shop} in {current_job().queue}", "claimed_ms": claim_times.of_current_job_ms()}
     with run(job, **claim or {}, **facts):
         if claim:
-            await asyncio.sleep(random.uniform(0, 0.2))  # its work
-            # Its lease has surely lasted until now, or for the shortest lease of any worker.
+            await asyncio.sleep(random.uniform(0, 0.2))  # simulated work
+            # The lease was certainly held until now, or until the shortest lease of any worker would expire.
             until_ms = min(time.time_ns() // 1_000_000, claim["claimed_ms"] + 1_000 * min(WORKERS.values()))
             journal.write("leased", id=label_of(current_job()), **claim, until_ms=until_ms)
         yield

@@ -17,10 +17,10 @@ from support.chaos.count import BATCH_SIZE
 from support.chaos.journal import label_of
 
 Item = list[str]
-"""Its send, the language that it was sent with, and its fate. Every call appends to it."""
+"""An item's send, the language that it was sent with, and its fate. Every call appends to the list."""
 
 _FATES = {"works": 50, "is refused": 12, "raises": 12, "hangs": 14, "crashes": 12}
-"""Of one item in each send. The others work."""
+"""The weights for the fate of one item in each send. The other items succeed."""
 _DOOMED = ("is refused", "raises", "crashes")
 _TIMEOUT_S, _HANG_S = 0.3, 2
 _OPTIONS = {"size": BATCH_SIZE, "wait": 0.2, "backoff": BACKOFF}
@@ -28,7 +28,7 @@ _OPTIONS = {"size": BATCH_SIZE, "wait": 0.2, "backoff": BACKOFF}
 
 @contextmanager
 def _call(given: list[Item], language: str) -> Iterator[tuple[float, list[str | RuntimeError]]]:
-    """A call. Yields how long it works, and what it returns."""
+    """Record a call of a batch function. Yield how long the call should take, and its return value."""
     items = [item[:3] for item in given]
     for item in given:
         if item[3:]:
@@ -54,7 +54,7 @@ def _call(given: list[Item], language: str) -> Iterator[tuple[float, list[str | 
 
 def _translate(items: list[Item], language: str) -> list[str | RuntimeError]:
     with _call(items, language) as (seconds, answers):
-        time.sleep(seconds)  # its work
+        time.sleep(seconds)  # simulated work
     return answers
 
 
@@ -65,17 +65,17 @@ process_batch = mq.batch(name="process batch", queue="batches-apart", process=Tr
 @mq.batch(queue="batches", calls=2, lane_by="language", **_OPTIONS)
 async def async_batch(items: list[Item], language: str) -> list[str | RuntimeError]:
     with _call(items, language) as (seconds, answers):
-        await asyncio.sleep(seconds)  # its work
+        await asyncio.sleep(seconds)  # simulated work
     return answers
 
 
 def items(send: str, dice: random.Random, *, healed: bool) -> list[Any]:
-    """Calls of one function, in two languages. Most have a single attempt, so they die if another's error costs one."""
+    """Return calls of one function, in two languages. Most have one attempt, so a misattributed failure is fatal."""
     function = dice.choice([threaded_batch, process_batch, async_batch])
     (fate,) = ["works"] if healed else dice.choices([*_FATES], [*_FATES.values()])
     fate = "raises" if fate == "crashes" and function is not process_batch else fate
     job = function.options(max_attempts=dice.choice([1, 1, 2]))
-    if fate == "hangs":  # on a busy machine, the harmless ones may time out too
+    if fate == "hangs":  # on a busy machine, the other items may time out too
         job = function.options(timeout=_TIMEOUT_S, max_attempts=1_000)
     fates = [fate] + ["works"] * dice.randint(1, 3 * BATCH_SIZE)
     dice.shuffle(fates)

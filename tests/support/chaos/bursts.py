@@ -19,7 +19,7 @@ from support.chaos.app import journal, mq, run
 async def quick(send: str, seconds: float) -> None:
     with run("quick", send=send):
         if seconds:
-            await asyncio.sleep(seconds)  # its work
+            await asyncio.sleep(seconds)  # simulated work
 
 
 def burst(send: str, jobs: int, dice: random.Random) -> list[Any]:
@@ -38,13 +38,13 @@ def burst(send: str, jobs: int, dice: random.Random) -> list[Any]:
 
 
 def be_patient() -> None:
-    """Let this process claim ahead though a busy machine and the servers' disks make every round trip slow."""
+    """Let this process claim ahead even when machine load and the servers' disks make every round trip slow."""
     claim_ahead.WAIT_S *= 10
     claim_ahead._CHECK_S *= 10
 
 
 def note_claims_ahead(worker: str) -> None:
-    """From now on, write down each claim of this process that brings jobs for which no slot is reserved."""
+    """From now on, record each claim of this process that returns jobs for which no slot is reserved."""
     add = ClaimAhead.add
 
     def noting(self: ClaimAhead, claimed: list[ActiveJob], round_trip_s: float) -> None:
@@ -58,7 +58,7 @@ def note_claims_ahead(worker: str) -> None:
 
 
 def note_slots() -> None:
-    """From now on, write down each change of this worker's automatic concurrency."""
+    """From now on, record each change of this worker's automatic concurrency."""
     review = AutoConcurrency.review
 
     def noting(self: AutoConcurrency, reading: Reading) -> None:

@@ -1,4 +1,4 @@
-"""Makes the processes of a chaos run mint the same ids, and writes down each id that turned out to be taken."""
+"""Makes the processes of a chaos run mint the same ids, and records each collision."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _TICK_MS = 20
 
 
 def share_ids(journal: Journal) -> None:
-    """From now on, mint with node 0 and from sequence number 0, whatever this process leases."""
+    """From now on, mint with node 0 and from sequence number 0, whichever node this process leases."""
     minter.node = 0
     Minter.node = property(lambda _: 0, lambda _, node: None)
     minter._is_random, minter._clock_ms = False, lambda: wall_clock_ms() // _TICK_MS * _TICK_MS

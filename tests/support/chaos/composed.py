@@ -1,4 +1,4 @@
-"""The flows and callbacks of a chaos run that have lanes, limits and delays inside them."""
+"""The flows and callbacks of a chaos run that use lanes, limits and delays."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from support.chaos.app import BACKOFF, LIMITS, journal, limited_run, mq, run
 
 _DELAY_S = 0.5
 _LARGE = 101
-"""So many leaves make a flow that is added in several calls."""
+"""The number of leaves in a flow that needs several calls to add."""
 
 
 def _check(what: str, got: object, expected: object) -> None:
@@ -45,7 +45,7 @@ class Flows:
         self._queues = self._dice.choice([["lanes"], ["lanes", "children", "parents"]])
 
     def call(self, name: str, after: list[str], *, limited: float = 0.7, takes: bool = True, **options: Any) -> Any:
-        """A job that waits for those named. It may have limits, and a delay or a time."""
+        """Return a call that waits for the jobs named in `after`. It may have limits, and a delay or a due time."""
         dice, times = self._dice, {"after": after}
         shop = self._shop if dice.random() < limited else None
         job = limited_stage if shop else stage.options(queue=dice.choice(self._queues))
@@ -63,7 +63,7 @@ class Flows:
         return flow(self.call(name, names, **options), [self.call(each, [], limited=limited) for each in names])
 
     def fan(self, name: str) -> Any:
-        """One job's end releases more parents than their lane's limit and its rate allow."""
+        """Return a flow in which one job releases more parents than their lane's limit and rate allow."""
         first, *members = (f"{name}/{number}" for number in range(7))
         middle = group(self.call(each, [first], limited=0.9) for each in members)
         return chain(self.call(first, []), middle, self.call(name, members))
@@ -102,7 +102,7 @@ def staged(send: str, dice: random.Random) -> Any:
 
 @mq.job(queue="main", max_attempts=2, backoff=BACKOFF)
 async def caller(send: str, *, failures: int, then: list[str], expected: dict[str, Any]) -> None:
-    """`then` names the callbacks that must follow it. They read `expected` from their record."""
+    """`then` names the callbacks that must follow this job. They read `expected` from their record."""
     with run("doomed" if failures == 2 else "caller", send=send, then=then):
         if current_job().attempt <= failures:
             raise RuntimeError("this attempt fails")
@@ -122,7 +122,7 @@ limited_callback = mq.job(name="limited callback", queue="main", lane="callbacks
 
 
 def called_back(send: str, dice: random.Random) -> list[Any]:
-    """Jobs whose callbacks share a lane. Some fail once, some for good, and some die of a child, outside any worker."""
+    """Return jobs whose callbacks share a lane. Some fail once, some always, and some die because a child died."""
     queue, shop = dice.choice(["main", "lanes"]), _shop(send, dice)
     calls: list[Any] = []
     for name in (f"{send}/{number}" for number in range(dice.randint(2, 4))):

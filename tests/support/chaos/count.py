@@ -1,4 +1,4 @@
-"""Reads the journal of a chaos run and says what does not add up."""
+"""Reads the journal of a chaos run and reports violated guarantees."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ BACKOFF_S = 0.7
 """How long a job waits for its retry."""
 
 LANE_LIMIT, LANE_STARTS, LANE_PERIOD_MS = 2, 4, 500
-"""The limits of each shop's lane: so many jobs at once, and so many claims in any period."""
+"""The limits of each shop's lane: concurrent jobs, claims per period, and the period."""
 
 CLOSED_S, HOURS_PERIOD_S = 3, 10
-"""Hours are closed for so many seconds of each period."""
+"""How many seconds of each period the hours are closed, and the period's length."""
 
 ROWS = 6
 """How many rows a job with a cursor in transactions writes."""
@@ -36,7 +36,7 @@ def _of(events: Iterable[Event], what: str) -> list[Event]:
 
 
 def _shared(pairs: Iterable[tuple[object, str]]) -> list[str]:
-    """Name each key that comes with several job ids, or values."""
+    """List each key that occurs with more than one job id or value."""
     ids: defaultdict[object, set[str]] = defaultdict(set)
     for key, job_id in pairs:
         ids[key].add(job_id)
@@ -44,14 +44,14 @@ def _shared(pairs: Iterable[tuple[object, str]]) -> list[str]:
 
 
 def _first_ends(events: Sequence[Event]) -> dict[tuple[str, str], float]:
-    """When each send was first `done`, and when it first `failed`. The server learns of it later."""
+    """Return when each send was first `done` and first `failed`, which is before the server records the outcome."""
     sends = {event["id"]: event["send"] for event in _of(events, "started") if "send" in event}
     ends = sorted(_of(events, "done") + _of(events, "failed"), key=itemgetter("at"), reverse=True)
     return {(sends[event["id"]], event["what"]): event["at"] for event in ends if event["id"] in sends}
 
 
 def missing_callbacks(events: Sequence[Event]) -> list[str]:
-    """Name each callback that is not done, though the job that it must follow has started."""
+    """List each callback that is not done, although the job that triggers it has started."""
     ends = _first_ends(events)
     expected = {send for event in _of(events, "started") for send in event.get("then", ())}
     return [f"the callback {send}" for send in sorted(expected) if (send, "done") not in ends]
@@ -90,7 +90,7 @@ def _by_shop(events: Iterable[Event]) -> Iterable[list[Event]]:
 
 
 def _in_one_period(events: Sequence[Event], claims: int) -> list[str]:
-    """Name each time that a lane had so many claims within its period."""
+    """List each case in which a lane had `claims` claims within one rate period."""
     return [
         f"{last['shop']}: {claims} claims in {span_ms} ms, from {first['id']} to {last['id']}"
         for lane in _by_shop(_of(events, "started"))
@@ -100,7 +100,7 @@ def _in_one_period(events: Sequence[Event], claims: int) -> list[str]:
 
 
 def _at_once(events: Sequence[Event], leases: int) -> list[str]:
-    """Name each claim after which its lane surely had so many leases, or more."""
+    """List each claim after which its lane certainly had at least `leases` leases."""
     found: list[str] = []
     for lane in _by_shop(_of(events, "leased")):
         held: list[Event] = []
@@ -112,9 +112,9 @@ def _at_once(events: Sequence[Event], leases: int) -> list[str]:
 
 
 def _out_of_order(events: Sequence[Event]) -> list[str]:
-    """Name each claim in an ordered lane at which a job with a lower id surely was still to run.
+    """List each claim in an ordered lane that certainly overtook a job with a lower id.
 
-    That job was confirmed before, had not finished a run, and was claimed afterwards.
+    The overtaken job was confirmed before the claim, had not finished a run, and was claimed later.
     """
     accounts = {event["id"]: event["account"] for event in _of(events, "started") if "account" in event}
     confirmed = {job_id: event["at"] for event in _of(events, "confirmed") for job_id in event["ids"]}
@@ -134,7 +134,7 @@ def _out_of_order(events: Sequence[Event]) -> list[str]:
 
 
 def _outside_hours(events: Sequence[Event]) -> list[str]:
-    """Name each run whose hours were closed all the time from its claim to its start."""
+    """List each run whose hours were closed the whole time from its claim to its start."""
     claims = sorted(_of(events, "claimed"), key=itemgetter("claimed_ms"), reverse=True)
     claimed = {(event["id"], event["token"]): event["claimed_ms"] / 1_000 for event in claims}
     found: list[str] = []
@@ -148,7 +148,7 @@ def _outside_hours(events: Sequence[Event]) -> list[str]:
 
 
 def _run_again(events: Sequence[Event]) -> list[str]:
-    """Name each step that ran under a later claim than one under which it was recorded."""
+    """List each step that ran again under a later claim after it had been recorded."""
     recorded: dict[tuple[str, str], int] = {}
     for event in sorted(_of(events, "step recorded"), key=itemgetter("claim")):
         recorded.setdefault((event["id"], event["name"]), event["claim"])
@@ -174,7 +174,7 @@ def _of_resuming_jobs(events: Sequence[Event]) -> dict[str, list[str]]:
 
 
 def _of_streams(events: Sequence[Event]) -> dict[str, list[str]]:
-    """A listener must have the job's result, which is all that one run yielded, or else the start of a dead job's run.
+    """A listener must receive the job's result (all items of one run) or, for a dead job, a prefix of one run.
 
     A failover may undo a completion, so a job that was done twice may have had two results.
     """
@@ -203,7 +203,7 @@ def _of_streams(events: Sequence[Event]) -> dict[str, list[str]]:
 
 
 def _of_batches(events: Sequence[Event]) -> dict[str, list[str]]:
-    """An item's result and its error both name its send. One that crashes has neither."""
+    """An item's result or error must name its send. An item that crashes must be reported as stalled."""
     items = {event["id"]: event for event in _of(events, "started") if "batched" in event}
     calls = [(event["language"], event["languages"]) for event in _of(events, "called")]
 
@@ -223,7 +223,7 @@ def _of_batches(events: Sequence[Event]) -> dict[str, list[str]]:
 
 
 def _heard_live(events: Sequence[Event]) -> list[Event]:
-    """The listeners that had an item before their job was first done."""
+    """Return the listeners that received an item before their job first completed."""
     done = {event["id"]: event["at"] for event in sorted(_of(events, "done"), key=itemgetter("at"), reverse=True)}
     return [each for each in _of(events, "listened") if (each["first_at"] or math.inf) < done.get(each["id"], 0)]
 
@@ -241,7 +241,7 @@ def _dead_of_taken_ids(dead: Mapping[str, str]) -> set[str]:
 
 
 def _mistaken(confirmations: Sequence[Event], started: Sequence[Event]) -> list[str]:
-    """Name each confirmed id under which only the job of another send has run."""
+    """List each confirmed id under which only another send's job has run."""
     sends: defaultdict[str, set[str]] = defaultdict(set)
     for event in started:
         sends[event["id"]].add(event.get("send", "").partition("/")[0])
@@ -254,7 +254,7 @@ def _mistaken(confirmations: Sequence[Event], started: Sequence[Event]) -> list[
 
 
 def collisions(events: Sequence[Event], dead: Mapping[str, str]) -> dict[str, int]:
-    """How often an id was taken, by what met it."""
+    """Count the id collisions, by the kind of operation that had them."""
     ways = Counter(event["way"] for event in _of(events, "collided"))
     minted = {(event["minted"], event["follows"]) for event in _of(events, "callback minted")}
     ran = {(_id_in(event["id"]), event["follows"]) for event in _of(events, "started") if "follows" in event}
@@ -267,9 +267,9 @@ def collisions(events: Sequence[Event], dead: Mapping[str, str]) -> dict[str, in
 
 
 def faults(events: Sequence[Event], dead: Mapping[str, str], *, ids_collide: bool = False) -> dict[str, list[str]]:
-    """Every fault by its kind. `dead` has the error of each dead job.
+    """Return the violations by kind. `dead` holds the error of each dead job.
 
-    If `ids_collide`, a parent may die of a taken id, and the rest of its flow need not run.
+    With `ids_collide`, a parent may die because an id was taken, and the rest of its flow need not run.
     """
     excused = _dead_of_taken_ids(dead) if ids_collide else set()
     confirmations = [event for event in _of(events, "confirmed") if excused.isdisjoint(event["ids"])]
@@ -303,7 +303,7 @@ def faults(events: Sequence[Event], dead: Mapping[str, str], *, ids_collide: boo
 
 
 def untried(events: Sequence[Event], seconds: float) -> dict[str, list[str]]:
-    """What a run of this length should have put to the test, and did not. A short one may miss it by chance."""
+    """Return the cases that a run of this length should have exercised but did not. Short runs are exempt."""
     shared = [event for event in _of(events, "called") if len(event["languages"]) > 1]
     ordered_ahead = [event for event in _of(events, "claimed ahead") if event["ordered"]]
     wanted = {
@@ -334,7 +334,7 @@ def _summary_of_streams_and_batches(events: Sequence[Event]) -> str:
 
 
 def summary(events: Sequence[Event]) -> str:
-    """How much happened. None of it is a fault."""
+    """Return the run's statistics, which are for information only."""
     done = Counter(event["id"] for event in _of(events, "done"))
     steps = Counter((event["id"], event["name"]) for event in _of(events, "step ran"))
     received = {event["id"]: event["value"] for event in _of(events, "received")}

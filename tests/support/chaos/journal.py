@@ -1,4 +1,4 @@
-"""The one file in which producers, workers and the nemesis write down what happens, a line of JSON each time."""
+"""The journal: one file in which producers, workers and the nemesis record events, one JSON line each."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Event = dict[str, Any]
 
 
 def label(job_id: str, queue: str) -> str:
-    """What identifies a job in the journal, since an id is unique only within its queue."""
+    """Return a job's identifier in the journal. It includes the queue, since ids are unique only within a queue."""
     return f"{job_id} in {queue}"
 
 
@@ -26,7 +26,7 @@ class Journal:
     def __init__(self, folder: Path) -> None:
         self._path = folder / "journal.jsonl"
         self.burst_wanted = folder / "burst wanted"
-        """The nemesis makes this file. The producer that removes it sends a burst."""
+        """The nemesis creates this file. The producer that removes it sends a burst."""
 
     def write(self, what: str, **facts: object) -> None:
         """Append an event, in one write. The line break comes first, to end a line that a kill has cut short."""
@@ -45,5 +45,5 @@ class Journal:
         return False
 
     def read(self) -> list[Event]:
-        """All whole events so far."""
+        """Return all completely written events so far."""
         return [json.loads(line) for line in self._path.read_text().splitlines() if line.endswith("}")]

@@ -43,7 +43,7 @@ def unfinished(servers: Deployment) -> list[str]:
 
 
 def audit_findings(servers: Deployment) -> list[str]:
-    """What the product's audit finds in any queue, and the checks that follow every test."""
+    """Return the findings of EchoMQ's audit, and of the checks that follow every test, for all queues."""
     found: list[str] = []
     with echomq.connect(servers.url, timeout=30) as conn:
         for primary in servers.primaries:
@@ -62,6 +62,6 @@ def database_of(folder: Path, job_id: str) -> Path:
 
 
 def rows_of(folder: Path, job_id: str) -> list[int]:
-    """The rows that such a job has committed."""
+    """Return the rows that a job has committed to its SQLite file."""
     with closing(sqlite3.connect(database_of(folder, job_id))) as db:
         return [row for (row,) in db.execute("SELECT n FROM rows ORDER BY n")]

@@ -1,7 +1,7 @@
 """The faults of a chaos run.
 
-Servers suffer one fault at a time and recover before the next, since a primary with one replica survives no more.
-Workers and producers suffer theirs meanwhile. The seed fixes the order of the faults, not what each one interrupts.
+Servers get one fault at a time and recover before the next, since a primary with one replica tolerates only one.
+Workers and producers get faults concurrently. The seed fixes the order of the faults, not what each one interrupts.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Nemesis:
         pass
 
     def _aim(self, *workers: str) -> None:
-        """Ask for a burst, and wait a little for one of these workers to claim ahead. Few faults would meet that."""
+        """Request a burst and wait briefly until one of these workers claims ahead, which random timing rarely hits."""
         self._journal.burst_wanted.touch()
         if self._wait_for("claimed ahead", workers, seconds=3):
             self._journal.write("nemesis aimed")
@@ -60,7 +60,7 @@ class Nemesis:
         )
 
     def _lasts(self, victim: object, *seconds: float) -> None:
-        """Let a fault last for one of these times."""
+        """Let a fault last for a duration chosen at random from `seconds`."""
         chosen = self._dice.choice(seconds)
         self._journal.write("nemesis waits", victim=victim, seconds=chosen)
         self._over.wait(chosen)
@@ -149,7 +149,7 @@ class ServerNemesis(Nemesis):
         victim.thaw()
 
     def kill_primary(self) -> None:
-        """It dies with writes that its replica lacks."""
+        """Kill a primary that has writes which its replica lacks."""
         victim = self._primary()
         self._routes[victim.port].held = ("replication",)
         self._lasts(victim, 0.2, 1.5, 6)
@@ -167,11 +167,11 @@ class ServerNemesis(Nemesis):
         self._dice.choice([self._kill, self._freeze])(self._dice.choice(self._servers.sentinels))
 
     def flush_scripts(self) -> None:
-        with suppress(OSError):  # it is just being demoted
+        with suppress(OSError):  # the primary is being demoted
             self._primary().execute("SCRIPT", "FLUSH")
 
     def cut_off(self) -> None:
-        """Nothing gets through. Afterwards it either arrives late or is lost."""
+        """Block all traffic of a primary for a while. The held data is then either delivered late or lost."""
         victim = self._primary()
         route = self._routes[victim.port]
         route.held = ("requests", "replies", "replication")
@@ -201,7 +201,7 @@ class ServerNemesis(Nemesis):
         self._servers.fail_over(self._primary())
 
     def forced_failover(self) -> None:
-        """The old primary is not asked, and takes writes until it hears of it."""
+        """Fail over without coordination, so the old primary accepts writes until it learns of the failover."""
         assert isinstance(self._servers, ClusterServers | SentinelServers)
         self._servers.fail_over(self._primary(), coordinated=False)
 

@@ -1,4 +1,4 @@
-"""A bad network: a proxy before each server, which clients, replicas and Sentinels all go through."""
+"""An unreliable network: a proxy in front of each server, used by clients, replicas and Sentinels alike."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from contextlib import suppress
 
 
 class Route:
-    """The way to one server. Other threads set its attributes."""
+    """The proxy for one server. Other threads set its attributes."""
 
     def __init__(self, port: int, loop: asyncio.AbstractEventLoop) -> None:
         self._port, self._loop = port, loop
         self._writers: set[asyncio.StreamWriter] = set()
         self.delay_s = 0.0
         self.held: tuple[str, ...] = ()
-        """Which of "requests", "replies" and "replication" wait until further notice."""
+        """Which of "requests", "replies" and "replication" are currently held back."""
 
     def reset(self) -> None:
-        """Close every connection, losing what is on its way."""
+        """Close every connection, discarding data in transit."""
 
         async def abort() -> None:
             for writer in self._writers:
@@ -54,12 +54,12 @@ class Network:
 
     def __init__(self) -> None:
         self.routes: dict[int, Route] = {}
-        """By the port that the server is known by."""
+        """The routes, by the port that each server announces."""
         self._loop = asyncio.new_event_loop()
         threading.Thread(target=self._loop.run_forever, daemon=True).start()
 
     def proxy(self, port: int) -> int:
-        """Put a proxy before a port, and return the proxy's."""
+        """Start a proxy in front of `port`, and return the proxy's port."""
         route = Route(port, self._loop)
         listener = asyncio.run_coroutine_threadsafe(
             asyncio.start_server(route.serve, "127.0.0.1", 0), self._loop

@@ -21,7 +21,7 @@ _PROGRAM = "import sys; from support.chaos.workload import main; main(sys.argv[1
 
 
 class AppProcess:
-    """A worker or a producer. Any end that it was not told to make is written down as a crash."""
+    """A worker or producer process. An unexpected exit is recorded as a crash."""
 
     def __init__(self, name: str, folder: Path, environment: Mapping[str, str], process_group: int) -> None:
         self.name, self._folder, self._process_group = name, folder, process_group
@@ -55,7 +55,7 @@ class AppProcess:
         self._process.send_signal(number)
 
     def end(self, number: int = signal.SIGKILL, *, seconds: float = 90) -> None:
-        """Signal it and wait for its end. If it hangs, its log gets the stack of each thread."""
+        """Signal the process and wait for it to exit. If it hangs, dump each thread's stack to its log."""
         ended_alone = self.name in WORKERS and not self.running
         self.send_signal(number)
         try:

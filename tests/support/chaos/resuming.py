@@ -15,7 +15,7 @@ from support.chaos.journal import label, label_of
 PAID = Signal("paid", str)
 _ITEMS = 3
 _SHORT_S = 0.3
-"""A sleep, and the timeout that a signal races with."""
+"""The length of a sleep, and of the timeout that a signal races with."""
 
 
 def _note(what: str, name: str, **facts: object) -> None:
@@ -24,9 +24,9 @@ def _note(what: str, name: str, **facts: object) -> None:
 
 
 def _work(name: str) -> float:
-    """Return another value each time."""
+    """Return a different value each time."""
     _note("step ran", name)
-    time.sleep(random.uniform(0, 0.4))  # its work, long enough for faults to hit
+    time.sleep(random.uniform(0, 0.4))  # simulated work, long enough for faults to hit
     return time.time()
 
 
@@ -41,7 +41,7 @@ def _asks(send: str) -> Any:
 
 
 def _parts(send: str) -> list[tuple[str, Any]]:
-    """Each child's expected result and its call, in another order each time."""
+    """Return each child's expected result and call, in random order."""
     ways = [part, part.options(queue="children"), part.options(queue="lanes", lane="lane1", priority=1)]
     return random.sample([(f"{send}/{number}", way.s(f"{send}/{number}")) for number, way in enumerate(ways)], 3)
 
@@ -112,7 +112,7 @@ async def async_order(send: str, *, patient: bool) -> None:
 
 
 def order(send: str, dice: random.Random) -> Any:
-    """A call of one of them, sometimes in a lane or with a priority."""
+    """Return a call of one of the order jobs, sometimes in a lane or with a priority."""
     job = dice.choice([threaded_order, process_order, async_order])
     where = dice.choice([{}, {"priority": 1}, {"queue": "lanes", "lane": "lane2"}])
     return job.options(**where).s(send, patient=dice.random() < 0.5)

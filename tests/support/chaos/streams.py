@@ -24,7 +24,7 @@ _RETRIED = {"max_attempts": 2, "backoff": BACKOFF}
 
 @contextmanager
 def _telling(send: str, fate: str) -> Iterator[list[str]]:
-    """A run. Yields all that it means to yield, which differs from claim to claim if its fate is to change."""
+    """Record a run and yield the items that it should produce. With the fate `changes`, they differ per claim."""
     job = current_job()
     version = job._claimed.attempts if fate == "changes" else 0
     items = [f"{send} {version} {number}" for number in range(_ITEMS)]
@@ -46,7 +46,7 @@ def _story(send: str, fate: str) -> Iterator[str]:
         for number, item in enumerate(items):
             if number == _MIDWAY and _midway(fate):
                 current_job().sleep("breath", _SLEEP_S)
-            time.sleep(random.uniform(0, 0.1))  # its work
+            time.sleep(random.uniform(0, 0.1))  # simulated work
             yield item
 
 
@@ -60,7 +60,7 @@ async def async_story(send: str, fate: str) -> AsyncIterator[str]:
         for number, item in enumerate(items):
             if number == _MIDWAY and _midway(fate):
                 await current_job().asleep("breath", _SLEEP_S)
-            await asyncio.sleep(random.choice([0, random.uniform(0, 0.4)]))  # its work
+            await asyncio.sleep(random.choice([0, random.uniform(0, 0.4)]))  # simulated work
             yield item
 
 
@@ -70,7 +70,7 @@ def story(send: str, dice: random.Random, *, healed: bool) -> Any:
 
 
 class _Listener:
-    """What one listener has heard. It starts over after each restart."""
+    """The items that one listener has received since the stream last restarted."""
 
     def __init__(self, job: Job[list[str]]) -> None:
         self._job, self._first_at, self._restarts = job, None, 0
@@ -113,7 +113,7 @@ async def _iterate(job: Job[list[str]], listener: _Listener) -> None:
 
 
 async def _browse(job: Job[list[str]], listener: _Listener) -> None:
-    """Listen as a browser does whose connection keeps breaking."""
+    """Listen like a browser whose connection keeps breaking."""
     last_id = None
     while True:
         async with aclosing(job.stream().sse(last_id)) as body:

@@ -1,4 +1,4 @@
-"""The jobs of a chaos run that keep an order or hours, and how workers write down their claims."""
+"""The jobs of a chaos run that have ordered lanes or hours, and the recording of their claims."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from support.chaos.count import CLOSED_S, HOURS_PERIOD_S
 from support.chaos.journal import label
 
 _OF_JOB, _OF_SEND = 0, 5
-"""The second of each period in which the job's hours close, and a send's."""
+"""The second of each period at which hours close: the job's own hours, and those set by a send."""
 _FATES = {"works": 70, "fails": 12, "snoozes": 8, "hangs": 4, "crashes": 4, "doomed": 2}
 _SHORT_S = 0.3
-"""A snooze, and the timeout of a job that hangs."""
+"""The length of a snooze, and the timeout of a job that hangs."""
 _ORDERED = {"queue": "lanes", "lane": "books", "lane_by": "account", "lane_ordered": True, "backoff": BACKOFF}
 _ORDERED |= {"max_attempts": 1_000}  # on a busy machine, the later attempts of a job that hung may time out too
 
@@ -38,7 +38,7 @@ _SENDS_HOURS = _hours(_OF_SEND)
 
 @contextmanager
 def _booking(send: str, account: str, fate: str, closes: int | None) -> Iterator[float]:
-    """A run in an ordered lane. Yields how long it works."""
+    """Record a run in an ordered lane. Yield how long the run should take."""
     job = current_job()
     token = job._claimed.attempts
     with run("doomed" if fate == "doomed" else "entry", send=send, account=account, token=token, closes=closes):
@@ -54,13 +54,13 @@ def _booking(send: str, account: str, fate: str, closes: int | None) -> Iterator
 @mq.job(name="timely entry", **_ORDERED)
 async def entry(send: str, account: str, fate: str, closes: int | None) -> None:
     with _booking(send, account, fate, closes) as seconds:
-        await asyncio.sleep(seconds)  # its work
+        await asyncio.sleep(seconds)  # simulated work
 
 
 @mq.job(name="timely process entry", process=True, **_ORDERED)
 def process_entry(send: str, account: str, fate: str, closes: int | None) -> None:
     with _booking(send, account, fate, closes) as seconds:
-        time.sleep(seconds)  # its work
+        time.sleep(seconds)  # simulated work
 
 
 @mq.job(name="timely reminder", queue="main", during=_hours(_OF_JOB), max_attempts=3, backoff=BACKOFF)
@@ -92,19 +92,19 @@ def entry_in_burst(send: str, dice: random.Random) -> Any:
 
 
 def last_entry(send: str) -> Any:
-    """A call that does not make the end of the run wait."""
+    """Return a call that runs at once, so that it does not delay the end of the chaos run."""
     return entry.s(send, send, "works", None)
 
 
 def in_hours(send: str, dice: random.Random, *, failures: int = 0, queue: str = "main") -> Any:
-    """A call under the job's hours, or under the send's, which win."""
+    """Return a call that uses the job's hours, or overrides them in the send."""
     if dice.randrange(2):
         return reminder.options(queue=queue).s(send, _OF_JOB, failures)
     return reminder.options(queue=queue, during=_SENDS_HOURS).s(send, _OF_SEND, failures)
 
 
 def note_claims_and_waits() -> None:
-    """From now on, write down the claims of these jobs, which a job process does not see, and why they wait."""
+    """From now on, record these jobs' claims, which a job process cannot see, and why the jobs wait."""
     route = Dispatcher.route
 
     def routing(self: Dispatcher, queue: str, claimed: Claimed, *more: Any, **options: Any) -> Any:

@@ -54,7 +54,7 @@ def _with_django(send: str) -> None:
                 done.save(row)
                 _may_fail()
             if row % 2:
-                done.save(row)  # a place where a stopping worker hands it back
+                done.save(row)  # a point at which a stopping worker can release the job
 
 
 def _session() -> Iterator[Session]:
@@ -88,5 +88,5 @@ _JOBS = [
 
 
 def load(send: str, dice: random.Random) -> Any:
-    """A call of one of them."""
+    """Return a call of a random job from `_JOBS`."""
     return dice.choice(_JOBS).s(send)

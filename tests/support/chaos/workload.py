@@ -29,25 +29,25 @@ _KINDS |= {"staged": 5, "gathered": 1, "called back": 4, "burst": 0.3, "ordered"
 _KINDS |= {"story": 10, "batch": 4}
 _FOLLOW = {"story": streams.listen, "batch": batches.collect}
 _AFOLLOW = {"story": streams.alisten, "batch": batches.acollect}
-"""What a producer does with each send of these kinds, while it goes on sending."""
+"""How a producer follows up each send of these kinds, while it continues sending."""
 _SENDERS = 5
-"""Threads or tasks of a producer."""
+"""The number of sending threads or tasks per producer."""
 _RATE = 12
-"""Sends a second of each."""
+"""Sends per second for each sender."""
 _ALL = CatchUp.all(1000)
 
 
 @mq.job(queue="main")
 async def plain(send: str, due: float = 0) -> str:
     with run("plain", send=send, due=due):
-        await asyncio.sleep(random.uniform(0, 0.05))  # its work
+        await asyncio.sleep(random.uniform(0, 0.05))  # simulated work
     return send
 
 
 @mq.job(queue="main")
 def threaded(send: str) -> None:
     with run("threaded", send=send):
-        time.sleep(random.uniform(0, 1))  # its work
+        time.sleep(random.uniform(0, 1))  # simulated work
 
 
 @mq.job(queue="main", max_attempts=3, backoff=BACKOFF)
@@ -97,7 +97,7 @@ async def tick(period: int) -> None:
 
 
 def _call(kind: str, send: str, dice: random.Random) -> Any:
-    """Something to enqueue, or a list of it. A worker's name is the kind of a job for its own queue."""
+    """Return a call, a flow or a list to enqueue. If `kind` is a worker's name, use that worker's own queue."""
     parts = [f"{send}/{number}" for number in range(dice.randint(2, 6))]
     match kind:
         case "delayed":
@@ -162,10 +162,10 @@ def _healed() -> bool:
 
 
 class Sender:
-    """Chooses the sends of one thread or task, and writes down what became of them.
+    """Chooses the sends of one thread or task, and records their outcomes.
 
-    When the faults are over, it goes on until one of each kind is confirmed, and one for each worker: so a producer or
-    a worker that never recovers is found stuck.
+    After the faults, it continues until one send of each kind and one for each worker is confirmed. This detects a
+    producer or worker that never recovers.
     """
 
     def __init__(self, number: int) -> None:
@@ -185,7 +185,7 @@ class Sender:
 
     @property
     def kind(self) -> str:
-        """That of the latest send."""
+        """The kind of the latest send."""
         return self._kind
 
     def _choose(self) -> str:
@@ -195,7 +195,7 @@ class Sender:
         return self._dice.choices([*_KINDS], [*_KINDS.values()])[0]
 
     def confirmed(self, sent: Any) -> bool:
-        """Write down the ids, and return whether to wait for the result."""
+        """Record the ids, and return whether to wait for the result."""
         ids = [label_of(job) for job in ([sent] if isinstance(sent, Job) else sent)]
         journal.write("confirmed", send=self._send, kind=self._kind, ids=ids)
         if self._is_last:
@@ -217,7 +217,7 @@ class Sender:
 def _noting_a_crash(who: str) -> Iterator[None]:
     try:
         yield
-    except Exception as error:  # written down now, since the process may be killed before its other senders end
+    except Exception as error:  # recorded now, since the process may be killed before its other senders finish
         logging.getLogger("chaos").exception("%s crashed", who)
         journal.write("crashed", text=f"{who}: {error!r}")
 
@@ -272,7 +272,7 @@ async def _produce(*, blocking: bool) -> None:
 
 
 def _work(name: str) -> None:
-    if name != "worker-1":  # one stays as shipped
+    if name != "worker-1":  # one worker keeps the default timing
         bursts.be_patient()
     bursts.note_claims_ahead(name)
     timely.note_claims_and_waits()
@@ -283,7 +283,7 @@ def _work(name: str) -> None:
 
 
 def main(name: str) -> None:
-    """Be the worker or producer of that name."""
+    """Run the worker or producer with this name."""
     logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(process)d %(levelname)s %(message)s")
     if name in WORKERS:
         preloads = os.environ.get("CHAOS_PRELOAD") and name != "worker-1"

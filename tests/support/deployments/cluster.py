@@ -15,12 +15,12 @@ _RANGES = {1: ("0-16383",), 3: ("0-5460", "5461-10922", "10923-16383")}
 
 
 def slot_of(queue: str) -> int:
-    """The slot of a queue. That of the keys which belong to all queues is `slot_of("emq")`."""
+    """Return a queue's hash slot. The keys that all queues share are in `slot_of("emq")`."""
     return crc_hqx(queue.encode(), 0) % 16384
 
 
 class ClusterServers(Deployment):
-    """`shards` primaries, the first of `nodes`, with `replicas` replicas each."""
+    """A cluster of `shards` primaries with `replicas` replicas each. The primaries come first in `nodes`."""
 
     def __init__(self, kind: Kind | None = None, *, replicas: int = 0, shards: int = 3, **settings: Any) -> None:
         super().__init__(kind, **settings)
@@ -28,7 +28,7 @@ class ClusterServers(Deployment):
         self._size = shards * (1 + replicas)
 
     def _start(self) -> None:
-        # Each node reads the finished cluster from its file, which spares the seconds that they need to meet.
+        # Each node reads the whole topology from its file, which saves the seconds that discovery would take.
         bus = {self._add_node(): self.reserve_port() for _ in range(self._size)}
         for node in self.nodes:
             lines = []
@@ -61,7 +61,7 @@ class ClusterServers(Deployment):
         return self._url(self.nodes)
 
     def _map(self, asked: Node | None = None) -> list[tuple[int, int, Node, set[Node]]]:
-        """First slot, last slot, primary and its replicas that are up, as one node sees them."""
+        """Return (first slot, last slot, primary, live replicas) for each slot range, as one node sees them."""
         asked = asked or next(node for node in self.nodes if node.up)
         by_id = {node.id.encode(): node for node in self.nodes}
         return [
@@ -89,7 +89,7 @@ class ClusterServers(Deployment):
         up = [node for node in self.nodes if node.up]
         if not all(b"cluster_state:ok" in node.execute("CLUSTER", "INFO") for node in up):
             return False
-        if self.kind is Kind.REDIS:  # it has no ping interval, but a message tells how far its sender has replicated
+        if self.kind is Kind.REDIS:  # Redis has no ping interval, but a bus message carries the replication offset
             for node in up:
                 node.execute("PUBLISH", "gossip", "")
         first, *others = map(self._map, up)
@@ -101,7 +101,7 @@ class ClusterServers(Deployment):
         )
 
     def fail_over(self, primary: Node, *, coordinated: bool = True) -> Node:
-        """Promote a replica of `primary`, wait for health and return it. `coordinated` needs a primary that is up."""
+        """Promote and return a replica, once the cluster is healthy. `coordinated` applies only if `primary` is up."""
         replica, asked_at = self.replicas_of(primary)[0], None
 
         def promoted() -> bool:
@@ -124,9 +124,10 @@ class ClusterServers(Deployment):
         self.wait(lambda: node.execute("CLUSTER", "SETSLOT", slot, state, other.id), f"{node} accepts {state}")
 
     def flush_bus(self) -> None:
-        """Wait until the nodes that are up have read all that they told each other so far.
+        """Wait until the live nodes have read all cluster bus messages sent so far.
 
-        A node believes a late message about who has a slot. If the slot moves meanwhile, they disagree for good.
+        A node trusts a delayed message about a slot's owner. If the slot has moved meanwhile, the nodes disagree
+        permanently.
         """
         up = [node for node in self.nodes if node.up]
         with ExitStack() as stack:
@@ -138,7 +139,7 @@ class ClusterServers(Deployment):
             for listener in listeners * len(up):
                 listener.receive()
 
-        def unanswered_pings() -> set[tuple[Node, bytes, bytes]]:  # answers take the other connection of a pair
+        def unanswered_pings() -> set[tuple[Node, bytes, bytes]]:  # pongs use the pair's other connection
             rows = [(node, line.split()) for node in up for line in node.execute("CLUSTER", "NODES").splitlines()]
             ids = {node.id.encode() for node in up}
             return {(node, row[0], row[4]) for node, row in rows if row[0] in ids and row[4] != b"0"}
@@ -163,7 +164,7 @@ class ClusterServers(Deployment):
 
 
 class SlotMove:
-    """A slot on its way from one primary to another."""
+    """A slot that is being migrated from one primary to another."""
 
     def __init__(self, cluster: ClusterServers, slot: int, source: Node, target: Node) -> None:
         self.cluster, self.slot, self.source, self.target = cluster, slot, source, target
@@ -179,7 +180,7 @@ class SlotMove:
         """Move the remaining keys and the slot, wait until every node knows, and return the target."""
         while self.move_keys(1000):
             pass
-        # The others hear of it from the target. Told by us, they would know the owner without its new epoch.
+        # The other nodes learn of the move from the target. SETSLOT would give them the owner without its new epoch.
         self.cluster.set_slot(self.target, self.slot, "NODE", self.target)
         self.cluster.wait_healthy()
         self.cluster.set_slot(self.source, self.slot, "NODE", self.target)

@@ -10,17 +10,17 @@ from support.servers import Server
 
 _WITHHELD = "ACL BGREWRITEAOF BGSAVE CLIENT COMMAND CONFIG DEBUG FUNCTION INFO MEMORY MODULE OBJECT ROLE SAVE WAIT"
 RENAMED = [word for command in _WITHHELD.split() for word in ("--rename-command", command, "")]
-"""Options for a server without the commands of administrators."""
+"""Options for a server without administrative commands."""
 
 NO_ADMIN = ("on", ">pw", "~emq:*", "~{emq}:*", "&emq:*", "+@all", "-@admin", "-@dangerous")
-"""The rules of a user who is denied them."""
+"""The ACL rules of a user who is denied administrative commands."""
 
 _ESCAPE = re.compile(rb"\\.")
 
 
 @contextmanager
 def within_limits(server: Server) -> Iterator[None]:
-    """Check that every script in the block declares a key, and no command, in a script either, has 4,000 words."""
+    """Check that every script in the block declares a key, and that no command, even in a script, has 4,000 words."""
     with server.client() as monitor, server.client() as other:
         monitor.execute("MONITOR")
         yield

@@ -16,7 +16,7 @@ from support.raw import RawClient, ReplyError, Word
 from support.servers import Kind, Server, chosen, reserved_port
 
 NEVER_MS = 600_000
-"""A timeout after which no test still runs, so the servers never fail over by themselves."""
+"""A timeout longer than any test, so that the servers never fail over by themselves."""
 
 
 @contextlib.contextmanager
@@ -33,7 +33,7 @@ def process_group() -> Iterator[int]:
 class Node(Server):
     """One server of a deployment. `client`, `execute` and `info` use its Unix socket, and are logged in.
 
-    It listens on `own_port` and is known to everybody by `port`; they differ only behind a proxy.
+    It listens on `own_port` and announces `port`; they differ only behind a proxy.
     """
 
     def __init__(self, of: Deployment, options: Sequence[str], password: str | None, tls: Path | None) -> None:
@@ -51,7 +51,7 @@ class Node(Server):
         self.password = password
         self.frozen = False
         self._process_group = of.process_group
-        # Sentinels rewrite this file, their own and those of the servers: a restarted node remembers its role.
+        # Sentinels make each node rewrite this file, so a restarted node remembers its role.
         self._options.insert(0, str(self.folder / "server.conf"))
         self.configure()
 
@@ -60,16 +60,16 @@ class Node(Server):
 
     @property
     def up(self) -> bool:
-        """Whether it is neither killed nor frozen."""
+        """Whether the server is neither killed nor frozen."""
         return self.running and not self.frozen
 
     def configure(self, *lines: str) -> None:
-        """Add lines to the file that it reads at its next start."""
+        """Append lines to the configuration file, which the server reads at its next start."""
         with (self.folder / "server.conf").open("a") as file:
             file.writelines(f"{line}\n" for line in lines)
 
     def start(self) -> Self:
-        # A rewritten file repeats the command line, and a server refuses to have a module or a user twice.
+        # A rewritten file repeats the command line's options, and a server rejects a duplicate module or user.
         file = self.folder / "server.conf"
         file.write_text(re.sub(r"(?m)^(loadmodule|user) .*\n", "", file.read_text()))
         return super().start()
@@ -92,7 +92,7 @@ class Node(Server):
         return dict(line.split(":", 1) for line in self.execute("INFO", section).decode().splitlines() if ":" in line)
 
     def follows(self, primary: Node) -> bool:
-        """Whether it is a replica of `primary`, and both say that the link is up."""
+        """Whether this node is a replica of `primary`, and both report that the link is up."""
         info = self.info()
         return (info.get("master_port"), info.get("master_link_status")) == (str(primary.port), "up") and any(
             f"port={self.port},state=online" in line for line in primary.info().values()
@@ -160,11 +160,11 @@ class Deployment:
         return node
 
     def reserve_port(self) -> int:
-        """A port that is ours for as long as the deployment runs."""
+        """Return a port that stays reserved while the deployment runs."""
         return self.cleanup.enter_context(reserved_port())
 
     def node_at(self, port: int | bytes | str) -> Node:
-        """The server that is known by a port."""
+        """Return the server that announces this port."""
         return {node.port: node for node in self.nodes}[int(port)]
 
     def _url(self, nodes: Sequence[Node], scheme_suffix: str = "") -> str:
@@ -173,7 +173,7 @@ class Deployment:
 
     @property
     def url(self) -> str:
-        """Where clients find it. It has the servers' password, and no query."""
+        """The URL for clients, with the servers' password and no query string."""
         return self._url(self.nodes[:1])
 
     @property
@@ -182,11 +182,11 @@ class Deployment:
         return self.nodes
 
     def healthy(self) -> bool:
-        """Whether all who are up agree on the primaries, these are up, and the others replicate them."""
+        """Whether all live nodes agree on the primaries, the primaries are up, and the other servers replicate them."""
         return all(node.execute("PING") for node in self.nodes)
 
     def wait_healthy(self) -> None:
-        """Wait until `healthy`: after a primary was killed, that is until it was replaced."""
+        """Wait until `healthy`. If a primary was killed, this waits for the failover."""
         self.wait(self.healthy, "the servers are healthy")
 
     def wait(self, condition: Callable[[], object], what: str, seconds: float = 50) -> None:

@@ -10,20 +10,20 @@ from support.servers import Kind
 
 
 class SentinelNode(Node):
-    """A Sentinel that learns of changes within a second, and does not stop for 30 s when the machine was busy."""
+    """A Sentinel that notices changes within a second, and does not enter TILT mode for 30 s on a busy machine."""
 
     def start(self) -> Self:
         super().start()
         self.execute("SENTINEL", "DEBUG", "tilt-trigger", 600_000, "info-period", 500, "publish-period", 500)
-        self.execute("SENTINEL", "DEBUG", "tilt-period", 1)  # it may have stopped already, while it started
+        self.execute("SENTINEL", "DEBUG", "tilt-period", 1)  # it may have entered TILT mode during startup
         return self
 
 
 class SentinelServers(Deployment):
-    """A primary, the first of `nodes`, with `replicas` replicas. With `sentinels=0` it is plain replication."""
+    """A primary (first in `nodes`) with `replicas` replicas. `sentinels=0` gives plain replication."""
 
     name = "main"
-    """What the Sentinels call the primary."""
+    """The primary's name in the Sentinels' configuration."""
 
     def __init__(
         self,
@@ -51,7 +51,7 @@ class SentinelServers(Deployment):
             SentinelNode(self, options, self._sentinel_password, self.tls) for _ in range(self._sentinels)
         ]
         for sentinel in self.sentinels:
-            # Each is told of the others, which spares the seconds that they need to meet.
+            # Each Sentinel is configured with the others, which saves the seconds that discovery would take.
             others = [other for other in self.sentinels if other is not sentinel]
             sentinel.configure(
                 f"sentinel myid {sentinel.id}",
@@ -70,7 +70,7 @@ class SentinelServers(Deployment):
         return f"{self._url(self.sentinels, '+sentinel')}/{self.name}" if self.sentinels else super().url
 
     def named_primaries(self) -> list[Node]:
-        """The primary according to each Sentinel that is up; without any, those who say that they are."""
+        """Return the primary according to each live Sentinel or, without any, the servers whose role is primary."""
         answers = [each.execute("SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.name) for each in self.sentinels if each.up]
         named = [self.node_at(port) for _, port in answers]
         return named or [node for node in self.nodes if node.up and node.info()["role"] == "master"]
@@ -81,7 +81,7 @@ class SentinelServers(Deployment):
 
     @property
     def primary(self) -> Node:
-        """The primary now."""
+        """The current primary."""
         return self.primaries[0]
 
     @property
@@ -102,10 +102,10 @@ class SentinelServers(Deployment):
         )
 
     def fail_over(self, primary: Node | None = None, *, coordinated: bool | None = None, wait: bool = True) -> Node:
-        """Have a replica promoted and return it: when all is healthy, or without `wait` when one Sentinel names it.
+        """Promote a replica and return it once all servers are healthy or, without `wait`, once a Sentinel names it.
 
-        By default it is `COORDINATED` where that works: on Valkey 9, with a primary that is up. Otherwise the old
-        primary takes writes for some seconds more, and these are lost.
+        By default the failover is `COORDINATED` where possible: on Valkey 9, with a live primary. Otherwise the old
+        primary accepts writes for a few more seconds, and those writes are lost.
         """
         old = primary or self.primary
         if coordinated is None:
@@ -113,7 +113,7 @@ class SentinelServers(Deployment):
         sentinel = next(each for each in self.sentinels if each.up)
 
         def promoted() -> bool:
-            if self.primary is old:  # refused while one is in progress, so this only repeats one that was given up
+            if self.primary is old:  # refused during a failover, so this only retries an aborted one
                 sentinel.execute("SENTINEL", "FAILOVER", self.name, *(["COORDINATED"] if coordinated else []))
                 return False
             return not wait or (self.healthy() and self.primary is not old)

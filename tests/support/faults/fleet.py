@@ -27,7 +27,7 @@ _RESTART_S = 1.0
 
 @dataclass(frozen=True)
 class Answer:
-    """What a caller knows after its call."""
+    """The outcome of a call, as far as its caller can tell."""
 
     confirmed: bool | None
     """True if the call returned, False if it surely did nothing, and None if the caller can't tell or was killed."""
@@ -135,7 +135,7 @@ class Fleet:
         return any(slot.release is release and slot.thread.is_alive() for slot in self._slots.values())
 
     def start_call(self, client: str, action: Action) -> Callable[[], Answer | None]:
-        """Start an action in a client process. Return a function that gives None until the action has ended."""
+        """Start an action in a client process. Return a function that returns its `Answer`, or None while it runs."""
         answer = Answer(None)
 
         def call() -> None:

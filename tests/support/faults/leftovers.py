@@ -54,7 +54,7 @@ def job_contents(client: RawClient, queue: str, job_id: str) -> list[object]:
 
 
 def breaches(client: RawClient) -> list[str]:
-    """Make the checks that follow every test."""
+    """Run the checks that follow every test, and return the violations."""
     queues = sorted(queues_on(client))
     return strays(client) + [breach for queue in queues for breach in check_queue_invariants(client, queue)]
 

@@ -17,11 +17,11 @@ from support.servers import Kind
 
 _TESTS = Path(__file__).parents[2]
 _ORDERED_HASHES = ("--hash-max-listpack-value", "1mb")
-"""Keeps a hash's fields in the order of insertion. That of a hash table differs between server processes."""
+"""Keeps a hash's fields in insertion order. A hash table's order differs between server processes."""
 
 
 class Simulator:
-    """Makes one run at a time."""
+    """Runs one scenario at a time."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -34,7 +34,7 @@ class Simulator:
 
 @contextmanager
 def start_simulator(core: int | None = None) -> Iterator[Simulator]:
-    """With `core`, the server and the simulation share that core. They take turns, so that is faster than two cores."""
+    """With `core`, pin the server and the simulation to that core. They take turns, so one core is faster than two."""
     with tempfile.TemporaryDirectory() as folder:
         clock = FrozenClock(Path(folder))
         ours, theirs = Pipe()

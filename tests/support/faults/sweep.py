@@ -72,7 +72,7 @@ class Sweep:
         return False
 
     def stale_entries(self) -> list[str]:
-        """Describe what the accepted entries name but did not occur, as far as the scenarios so far can show."""
+        """List the scenarios, scripts and faults in accepted entries that have not occurred in the sweep so far."""
         stale, not_swept = [], set(self._simulators[0].scenarios) - self._swept
         for entry, occurred in self._occurred.items():
             named = {("scenario", name) for name in entry.scenarios.split() if name not in not_swept}

@@ -35,7 +35,7 @@ class Effect(NamedTuple):
 
 
 class _StuckError(Exception):
-    """The scenario can't go on."""
+    """The scenario cannot continue."""
 
 
 class World:
@@ -154,7 +154,7 @@ class World:
             self.problems.append(Problem(problem, is_fatal))
 
     def expect(self, *tags: str, sent: Answer | None = None, result: object = _ANY_RESULT, dead: int = 0) -> None:
-        """Wait for all jobs, and check that these effects have happened, and have left so many dead jobs.
+        """Wait for all jobs, and check that these effects have happened, and have left `dead` dead jobs.
 
         If they depend on the call `sent`, none may happen after a refusal, and all or none if the caller can't tell.
         `result` is the value of the job that was sent, or the class of the error that `get()` raises.

@@ -1,1 +1,1 @@
-"""Random calls and damaged data, for holding the native module to the scripts."""
+"""Random calls and corrupt data, for comparing the native module with the scripts."""

@@ -108,7 +108,7 @@ class WireComparison:
     def _step(self, step: Step) -> None:
         if isinstance(step, Tick):
             self._set(self._now + step.ms)
-            # Keys expire lazily. Touch them now, so that they stay gone in both if the clock goes back.
+            # Keys expire lazily. Touch them now, so that they stay deleted in both databases if the clock goes back.
             ended = [key for key, (_, ends_ms, _) in self._before.items() if 0 < ends_ms <= self._now]
             for client in (self._native, self._script):
                 if ended:

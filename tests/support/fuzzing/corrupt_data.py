@@ -204,7 +204,7 @@ def _half_a_flow(keys: Keys, choose: Choose, ids: Sequence[str]) -> list[Arg]:
 
 
 def _full(keys: Keys, choose: Choose, ids: Sequence[str]) -> list[Arg]:
-    """Make the server full, or undo that."""
+    """Put the server over its memory limit, or remove the limit."""
     return ["CONFIG", "SET", "maxmemory", choose((0, 0, 1))]
 
 

@@ -54,7 +54,7 @@ sequences = st.sampled_from([(theme, hostile) for hostile in (False, True, True)
 def compare(
     wires: WireComparison, count: int, *, number: int | None = None, on_progress: Callable[[int], None] | None = None
 ) -> int:
-    """Run `count` sequences and return how many ran. Raise if the two ways differ."""
+    """Run `count` sequences and return how many ran. Raise if the native commands and the scripts differ."""
     played = 0
 
     @settings(

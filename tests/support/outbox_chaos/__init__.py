@@ -1,4 +1,4 @@
-"""Transactions through the outbox while senders, workers, PostgreSQL and the server are killed; then a count.
+"""Sends transactions through the outbox while killing senders, workers, PostgreSQL and the server, then checks them.
 
 PYTHONPATH=tests build/venv/bin/python -m support.outbox_chaos blocking|awaited|django [--transactions N] [--seed N]
 """

@@ -1,4 +1,4 @@
-"""Injects the faults, and counts what came of each transaction."""
+"""Injects the faults, and checks the outcome of each transaction."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from support.servers import wait_until
 
 FAULTS = ("sender", "worker", "PostgreSQL", "server")
 PER_FAULT = 100
-"""Transactions from one fault to the next."""
+"""The number of transactions between faults."""
 LIMIT_S = 90
 """How long any one step may take."""
 
 
 class Child:
-    """A sender or a worker, which ends with this process."""
+    """A sender or worker process, which is killed when this process exits."""
 
     def __init__(self, run: Run, program: str) -> None:
         self._run, self._program = run, program
@@ -72,7 +72,7 @@ class Run:
             stack.callback(child.kill)
 
     def allow(self, transactions: int) -> None:
-        """Let the senders go on until they have begun this many."""
+        """Let the senders continue until they have begun this many transactions."""
         (self.folder / "next").write_text(str(transactions))
         (self.folder / "next").replace(self.folder / "allowed")
 
@@ -102,7 +102,7 @@ class Run:
         return not waiting and not leftovers.unfinished(self.servers)
 
     def count(self) -> tuple[dict[str, int], dict[str, list[object]]]:
-        """Return what happened, and what must not have."""
+        """Return the run's statistics and its violations."""
         committed = {number for (number,) in self.database.sql("table orders")}
         effects = Counter(number for (number,) in self.database.sql("table effects"))
         began, runs = noted(self.folder / "began"), Counter(noted(self.folder / "ran"))
@@ -127,7 +127,7 @@ class Run:
 
 
 def overtaken(first_runs: list[int]) -> list[object]:
-    """Return the jobs that first ran after a later one of their ordered lane."""
+    """Return the jobs that first ran after a later job of their ordered lane."""
     newest, found = dict[int, int](), list[object]()
     for number in first_runs:
         if (account := account_of(number)) is not None:
@@ -151,7 +151,7 @@ def main() -> int:
     with ExitStack() as stack:
         run = Run(stack, given.kind, folder)
         run.allow(3)
-        run.wait_for("ran", 2)  # all have started
+        run.wait_for("ran", 2)  # all processes have started
         for place, fault in enumerate(faults):
             run.allow((place + 1) * step)
             run.wait_for("began", place * step + chance.randint(step // 4, step * 3 // 4))

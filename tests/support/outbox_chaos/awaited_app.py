@@ -1,4 +1,4 @@
-"""The run's app on awaited SQLAlchemy."""
+"""The outbox chaos app for async SQLAlchemy."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""The run's app on blocking SQLAlchemy."""
+"""The outbox chaos app for blocking SQLAlchemy."""
 
 import os
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""What the three apps share. Their processes run in the folder of the run, and keep their notes there."""
+"""Code that the three apps share. Their processes run in the run's folder, and write their records there."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ ORDERED = {"lane_by": "account", "lane_ordered": True}
 
 
 def account_of(number: int) -> int | None:
-    """Four fifths of the jobs go to ordered lanes. Each lane has one sender, whose commits follow one another."""
+    """Four fifths of the jobs go to ordered lanes. Each lane has one sender, so its commits are sequential."""
     return number % (23 * SENDERS) if number % 5 else None
 
 
 class RollbackError(Exception):
-    """Ends a transaction or a savepoint."""
+    """Rolls back a transaction or a savepoint."""
 
 
 def is_rolled_back(number: int) -> bool:
@@ -29,7 +29,7 @@ def is_rolled_back(number: int) -> bool:
 
 
 def roll_back(number: int, *, savepoint: bool) -> None:
-    """Of those that are rolled back, every other one is in a savepoint whose transaction commits."""
+    """Roll back every third order. Half of those roll back only a savepoint, and the transaction commits."""
     if is_rolled_back(number) and (number % 4 < 2) == savepoint:
         raise RollbackError
 
@@ -50,7 +50,7 @@ def fail_some(number: int) -> None:
 
 
 def send_forever(place: int, order: Callable[[int], object], ping: Callable[[], object], away: type[Exception]) -> None:
-    """Begin each of this sender's transactions once, as far as they are allowed. `away` is the database's error."""
+    """Begin each of this sender's transactions once, up to the allowed number. `away` is the database's error class."""
     begun = [number for number in noted(Path("began")) if number % SENDERS == place]
     for number in itertools.count(max(begun, default=place - SENDERS) + SENDERS, SENDERS):
         while number >= int(Path("allowed").read_text()):

@@ -1,4 +1,4 @@
-"""The run's app on Django, whose tasks go through the outbox."""
+"""The outbox chaos app for Django, whose tasks go through the outbox."""
 
 import os
 import sys

@@ -1,9 +1,9 @@
-"""A process that pumps one queue's schedules and works off what they admit, as plainly as can be.
+"""A minimal process that fires one queue's schedules and completes the resulting jobs.
 
     python pump_process.py SOCKET QUEUE [freeze]
 
 Prints a line for every fire, `verdict score next`, and one for every completion, `done id`. With `freeze` it stops
-itself (SIGSTOP) between reading a due schedule and firing it, once, and says so first. It ends when its standard
+itself (SIGSTOP) between reading a due schedule and firing it, once, after printing `frozen`. It exits when its standard
 input is closed.
 """
 
@@ -21,12 +21,12 @@ from support.raw import RawClient
 
 
 def say(*words: object) -> None:
-    """A whole line at once, so that a kill cannot cut it."""
+    """Print a line in one write, so that a kill cannot truncate it."""
     os.write(1, (" ".join(map(str, words)) + "\n").encode())
 
 
 def main(socket_path: str, queue: str, freeze: bool) -> None:
-    """Pump and work until nobody listens any more."""
+    """Fire schedules and complete jobs until standard input is closed."""
     runner, minter = Runner(RawClient(socket_path)), Minter()
     say("ready")
     while not select.select([0], [], [], 0.005)[0]:

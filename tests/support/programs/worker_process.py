@@ -1,6 +1,6 @@
 """A worker in a process of its own, to be killed: `python worker_process.py URL QUEUE FILE [OPTION=N ...]`.
 
-Each start of a handler appends a line with the job's id to FILE, whole or not at all.
+Each start of a handler appends a line with the job's id to FILE, in one atomic write.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""A queue in plain Python, and the rules of the state machine that holds a server to it."""
+"""A model of a queue in plain Python, and the rules of a state machine that compares a server with the model."""

@@ -1,7 +1,7 @@
-"""What every rule of the state machine works with: two queues, a model of each, and one step of both.
+"""The base of the state machine's rules: two queues, a model of each, and a step that runs on server and model.
 
-The rules are a class a family (rules_jobs, rules_lanes, rules_repeat, rules_flows, rules_admin); each works on the
-queue that is at hand, and `turn_to` takes up the other one.
+Each family of rules is a class (rules_jobs, rules_lanes, rules_repeat, rules_flows, rules_admin). A rule acts on the
+current queue, and `turn_to` switches queues.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ MINTER = Minter()
 
 picks = st.integers(0, 11)
 groups = st.sampled_from(GROUPS)
-# A holder: of an active job mostly, else one of all that ever claimed, or anybody; with a token that is right or near.
+# A holder: usually an active job, else a job that was once claimed or any id. Its token is right or off by one.
 holders = st.tuples(
     st.sampled_from(["in hand", "in hand", "in hand", "claimed once", "anybody"]),
     picks,
@@ -48,7 +48,7 @@ delays = st.sampled_from([0, 0, HOUR, 2 * HOUR, 3 * HOUR])
 instants = st.sampled_from([0, 5, 10**13, 10**13 + 5, LAST])
 small = st.integers(1, 4)
 payloads = st.sampled_from([b"", b"p", b"\0\xff"])
-# What a completion leaves: a result for the parent, and for how long the job's own is kept.
+# A completion's result, and the TTL of that result.
 legacies = st.tuples(payloads, st.sampled_from([0, 0, 0, 0, HOUR]))
 _placing = {"group": st.sampled_from([None, *GROUPS]), "priority": st.sampled_from([0, 0, -100, 3])}
 job_options = st.one_of(
@@ -68,12 +68,12 @@ def now_ms() -> int:
 
 
 def plain(answer: object) -> object:
-    """An answer as the model gives it: a refusal by its text."""
+    """Convert a reply to the model's form, in which an error is its text."""
     return answer.reply if isinstance(answer, ServerError) else answer
 
 
 class ModelMachine(RuleBasedStateMachine):
-    """Two queues, twelve ids that any of them may use, any number of holders."""
+    """Two queues that share twelve job ids, with any number of holders."""
 
     runner: ClassVar[Runner]
     steps: ClassVar[int] = 0
@@ -89,7 +89,7 @@ class ModelMachine(RuleBasedStateMachine):
         self.take_up(QUEUES[0])
 
     def take_up(self, queue: str) -> None:
-        """Work on this queue."""
+        """Make this queue the current one."""
         self.queue = queue
         self.keys: Keys = keys(queue)
         self.model = self.models[queue]
@@ -103,7 +103,7 @@ class ModelMachine(RuleBasedStateMachine):
     # -- one step ---------------------------------------------------------------------------------------------------
 
     def step(self, call: Call[Any], foresee: Callable[[], Any], same: Callable[[Any, Any], bool] | None = None) -> Any:
-        """Run a verb on both and compare everything."""
+        """Run a verb on the server and the model, and compare their replies and state."""
         claimable = self.model.claimable()
         low = now_ms()
         answer = self.runner.outcome(call)
@@ -117,7 +117,7 @@ class ModelMachine(RuleBasedStateMachine):
         return answer
 
     def step_on(self, queue: str, call: Call[Any], foresee: Callable[[], Any]) -> Any:
-        """A step of a queue that need not be the one at hand."""
+        """Run a step on `queue`, which need not be the current one."""
         here = self.queue
         self.take_up(queue)
         try:
@@ -148,17 +148,17 @@ class ModelMachine(RuleBasedStateMachine):
         assert not found, f"after {what} on {self.queue}:\n" + "\n".join(found)
 
     def by_hand(self, what: str, *words: str | bytes | int) -> None:
-        """A plain command; the model was changed alike."""
+        """Run a plain command and compare the state. The caller has already made the same change to the model."""
         self.runner.execute(*words)
         self.compare_again(what)
 
     def compare_again(self, what: str) -> None:
-        """Everything is still as the model has it, without a step."""
+        """Check that the server still matches the model, without running a step."""
         self.model.begin(Span.at(now_ms()))
         self.model.tokens = self.runner.execute("LLEN", self.keys.wake)
         self.compare(what, self.model.claimable())
 
-    # -- who ----------------------------------------------------------------------------------------------------------
+    # -- choosing jobs ------------------------------------------------------------------------------------------------
 
     def holder(self, who: Holder) -> tuple[str, int]:
         """A job and a token for it, right or wrong."""
@@ -171,7 +171,7 @@ class ModelMachine(RuleBasedStateMachine):
         return job_id, max((row.attempts if row else 1) + offset, 1)
 
     def among(self, members: set[str], pick: int) -> str:
-        """One of the members, or anybody when there are none and now and then."""
+        """Return one of `members`, or any id if there are none, and occasionally even if there are."""
         chosen = sorted(members)
         return chosen[pick % len(chosen)] if chosen and pick < 10 else self.ids[pick]
 
@@ -187,11 +187,11 @@ class ModelMachine(RuleBasedStateMachine):
         )
 
     def a_span_apart(self, size: int) -> int:
-        """0, or a span that ends an hour or more from any other, so that no clock decides which is the later."""
+        """Return 0, or a duration at least an hour from any other, so that timing cannot affect their order."""
         self.spans += 1
         return size and (size * 1_000 + self.spans) * HOUR
 
     def an_instant_ago(self) -> int:
-        """Later than every instant it gave before, and long past."""
+        """Return a timestamp in the distant past, later than any returned before."""
         self.past += 1
         return self.past

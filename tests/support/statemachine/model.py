@@ -1,9 +1,9 @@
-"""A queue in plain Python: what the protocol says each verb does and answers, without any server.
+"""A model of a queue in plain Python: each verb's effect and reply according to the protocol, without a server.
 
-`Model` holds what a queue holds, moves jobs between places and compares itself with a server. The verbs are a class a
-family, each on top of the one before: model_jobs, model_repeat, model_lanes, model_flows, model_admin. A verb is a
-method that changes the model and gives the reply: a verdict of `echomq.protocol.replies`, or the text of a refusal. An
-instant that the server's clock decides is a `Span` until `settle` has read it back.
+`Model` holds a queue's state, moves jobs between places and compares itself with a server. Each family of verbs is a
+subclass of the previous one: model_jobs, model_repeat, model_lanes, model_flows, model_admin. A verb is a method that
+changes the model and returns the reply: a verdict of `echomq.protocol.replies`, or an error's text. A time that depends
+on the server's clock is a `Span` until `settle` has read the exact value.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Span:
 
 @dataclass(frozen=True, slots=True)
 class Rest:
-    """A lane's pause with an end. If the lane waits for a `job`, it would end at `without_job` but for that."""
+    """A lane's timed pause. If the lane waits for a `job`, `without_job` is when the pause would otherwise end."""
 
     ends: Span
     without_job: Span
@@ -69,7 +69,7 @@ class Options:
 
 @dataclass(slots=True)
 class Row:
-    """A job as the row knows it."""
+    """The model of a job's row."""
 
     payload: bytes | None
     state: str = "pending"
@@ -92,7 +92,7 @@ class Row:
     hours: str | None = None
 
     def fields(self) -> dict[str, bytes]:
-        """The row's fields, but for the instant of a death."""
+        """Return the row's fields, except the time of death."""
         values: dict[str, Any] = {
             "state": self.state,
             "attempts": self.attempts,
@@ -121,13 +121,13 @@ class Row:
 
 @dataclass(slots=True)
 class Model:
-    """One queue. `now` is when the verb runs, as far as its caller knows."""
+    """One queue. `now` is the time range in which the current verb ran."""
 
     now: Span = field(default_factory=lambda: Span.at(0))
     rows: dict[str, Row] = field(default_factory=dict)
     pending: set[str] = field(default_factory=set)
     ranks: dict[str, float] = field(default_factory=dict)
-    """The scores of pending jobs, which an id keeps if it loses its row. The invariants judge them."""
+    """The scores of pending jobs, which an id keeps if it loses its row. The invariants check them."""
     active: dict[str, Span] = field(default_factory=dict)
     schedule: dict[str, Span] = field(default_factory=dict)
     dead: set[str] = field(default_factory=set)
@@ -139,22 +139,22 @@ class Model:
     weights: dict[str, int] = field(default_factory=dict)
     turn: int = 0
     lane_turn: tuple[str, int] | None = None
-    """The weighted lane whose turn goes on, and for how many more jobs."""
+    """The weighted lane whose turn is in progress, and how many jobs are left in that turn."""
     paused: bool = False
     ceiling: int = 0
     completed: int = 0
     failed: int = 0
     tokens: int = 0
-    # What the step at hand has done, for the tokens that it owes.
+    # The effects of the current step, which determine how many wake tokens it must push.
     opened: int = 0
     freed: int = 0
     first: str | None = None
     timed: list[tuple[str, set[str]]] = field(default_factory=list)
-    """The nodes and callbacks that it has scheduled, each with what was on the schedule then."""
+    """The nodes and callbacks that the step has scheduled, each with the ids that were scheduled at that time."""
     released: int = 0
-    """How many parents it has released onto the schedule."""
+    """How many released parents the step has scheduled."""
     first_rests: Span = field(default_factory=lambda: Span.at(0))
-    """How often it has written the rest that ends first."""
+    """How often the step has written the rest that ends first."""
     swept: bool = False
     pushed: int | None = None
 
@@ -162,7 +162,7 @@ class Model:
         """Whether an admission of this id is a duplicate."""
         return job_id in self.rows
 
-    # -- where jobs lie ---------------------------------------------------------------------------------------
+    # -- job placement ----------------------------------------------------------------------------------------
 
     def place_of(self, job_id: str) -> str | None:
         """pending (flat or lane), active, schedule, dead, or None."""
@@ -189,7 +189,7 @@ class Model:
         return depth
 
     def waiting(self) -> int:
-        """How many jobs could be claimed but for a pause of the queue and its ceiling."""
+        """How many jobs could be claimed if the queue had no pause and no ceiling."""
         return len(self.pending) + sum(self.served(group) for group in self.lanes)
 
     def room(self) -> int | None:
@@ -205,7 +205,7 @@ class Model:
 
     @contextmanager
     def moving(self) -> Iterator[None]:
-        """Around one move of one job: minds the ring, and what the move made claimable."""
+        """Wrap one move of a job: update the ring, and count the jobs that became claimable."""
         before = self.waiting()
         yield
         self.opened += max(self.waiting() - before, 0)
@@ -217,7 +217,7 @@ class Model:
                 self.ring.remove(group)
 
     def leave(self, job_id: str) -> None:
-        """Out of pending or active."""
+        """Remove a job from pending or active."""
         row = self.rows[job_id]
         with self.moving():
             self.freed += self.active.pop(job_id, None) is not None
@@ -228,13 +228,13 @@ class Model:
             self.rest(row.group, rest.without_job)
 
     def wait_for(self, job_id: str) -> Rest | None:
-        """The rest of the lane that waits for this job."""
+        """Return the `Rest` of the lane that waits for this job, if any."""
         return next((rest for rest in self.rests.values() if rest.job == job_id), None)
 
     def rest(
         self, group: str, ends: Span, job: str | None = None, due: Span | None = None, *, failed: bool = False
     ) -> None:
-        """The lane rests until `ends`, and waits for the job if that is due later."""
+        """Pause the lane until `ends`, or until the job's `due` time if that is later."""
         rest = Rest(due, ends, job, failed) if job and due and due.low > ends.high else Rest(ends, ends)
         with self.moving():
             self.rests[group] = rest
@@ -245,20 +245,20 @@ class Model:
         )
 
     def to_place(self, job_id: str) -> None:
-        """Claimable again, flat or in its lane."""
+        """Make a job pending, in the flat set or in its lane."""
         row = self.rows[job_id]
         row.state = "pending"
         with self.moving():
             (self.lanes.setdefault(row.group, set()) if row.group else self.pending).add(job_id)
 
     def to_schedule(self, job_id: str, at: Span) -> None:
-        """Onto the schedule."""
+        """Schedule a job for the time `at`."""
         self.rows[job_id].state = "scheduled"
         self.schedule[job_id] = at
         self.first = job_id
 
     def add(self, job_id: str, row: Row, options: Options) -> None:
-        """A leaf or a callback, onto the schedule or to its place."""
+        """Add a leaf or a callback as a scheduled or pending job."""
         self.rows[job_id] = row
         row.group, row.priority = options.group, options.priority or None
         if (due := options.due(self.now)) is None:
@@ -268,7 +268,7 @@ class Model:
             self.timed.append((job_id, set(self.schedule)))
 
     def make_dead(self, job_id: str, reason: bytes) -> None:
-        """Make it dead."""
+        """Mark a job as dead."""
         row = self.rows[job_id]
         row.state, row.last_error, row.died = "dead", reason, self.now
         self.dead.add(job_id)
@@ -277,14 +277,14 @@ class Model:
     # -- against the server -----------------------------------------------------------------------------------------
 
     def begin(self, now: Span) -> None:
-        """A step begins: it owes no tokens yet."""
+        """Reset the wake token counters for a new step."""
         self.now = now
         self.opened = self.freed = self.released = 0
         self.timed, self.first_rests = [], Span.at(0)
         self.first, self.swept, self.pushed = None, False, None
 
     def owed(self, before: int) -> Span:
-        """How many tokens the step may have pushed, `before` being what was claimable when it began."""
+        """Return how many wake tokens the step may have pushed. `before` jobs were claimable when it began."""
         if self.swept:
             return Span.at(0)
         if self.pushed is not None:
@@ -297,12 +297,12 @@ class Model:
         return Span(max(self.claimable() - before, 0) + heads.low, self.opened + self.freed + heads.high)
 
     def rank(self, job_id: str) -> tuple[float, str]:
-        """A pending job's place in its set."""
+        """Return a pending job's sort key."""
         row = self.rows.get(job_id)
         return -(row.priority or 0) if row else self.ranks.get(job_id, 0), job_id
 
     def settle(self, shot: Snapshot) -> list[str]:
-        """Where the server's state is not the model's; instants that it decided are taken from it."""
+        """List the differences between the server and the model, and copy the server's exact times into the model."""
         out: list[str] = []
 
         def same(what: str, ours: object, theirs: object) -> None:
@@ -339,7 +339,7 @@ class Model:
         return out
 
     def settle_rests(self, shot: Snapshot) -> list[str]:
-        """Where the ends of the rests, or the jobs that they are for, are not the model's."""
+        """List the rests whose end time or awaited job differs between the server and the model."""
         out: list[str] = []
         for group, ours in self.rests.items():
             ends, pause = int(shot.resting[group]), shot.rules[f"{group}:pause"].decode()
@@ -352,7 +352,7 @@ class Model:
         return out
 
     def settle_tokens(self, owed: Span, tokens: int) -> list[str]:
-        """What is wrong with the number of wake tokens."""
+        """Report a number of wake tokens that is outside the expected range."""
         kept = 0 if self.swept else self.tokens
         low, high = min(kept + owed.low, 64), min(kept + owed.high, 64)
         self.tokens = tokens

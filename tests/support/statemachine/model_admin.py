@@ -15,12 +15,12 @@ from support.statemachine.model_flows import FlowModel
 
 @dataclass
 class AdminModel(FlowModel):
-    """A queue with everything."""
+    """The complete model of a queue."""
 
     rate: tuple[int, int] | None = None
     spent: int = 0
     window: Span | None = None
-    """When the open rate window ends; None with something spent: another client has left it without an end."""
+    """When the open rate window ends. None with `spent` above 0 means that another client left it without a TTL."""
     dead_max: int | None = None
     dead_age_ms: int | None = None
     locks: set[str] = field(default_factory=set)
@@ -56,7 +56,7 @@ class AdminModel(FlowModel):
                 self.window = self.now + self.rate[1]
 
     def servable(self) -> int:
-        """How many jobs a claim of 64 would bring."""
+        """How many jobs a claim of 64 would return."""
         return min(self.waiting(), self.gate(64)[0])
 
     def setting(self, name: str, value: object) -> None:
@@ -83,7 +83,7 @@ class AdminModel(FlowModel):
         return out, why
 
     def worth_at(self, why: Idle | None, now_ms: int) -> Span | None:
-        """The next instant worth claiming at, as a claim answers it."""
+        """Return the next time worth claiming at, as a claim's reply reports it."""
         nearest, end = self.next_at(), None
         if why is Idle.RATE:
             end = self.window if self.spent and self.window else Span.at(now_ms)
@@ -110,7 +110,7 @@ class AdminModel(FlowModel):
         FlowModel.leave(self, job_id)
 
     def keep(self, held: Sequence[tuple[str, int]], lease_ms: int) -> KeptLeases:
-        """The lease keeper's beat."""
+        """Renew leases and lock their jobs, as the lease keeper does."""
         lost = self.extend_many(list(held), lease_ms)
         ours = [(job_id, token) for job_id, token in held if self.active_under(job_id, token)]
         self.locks |= {job_id for job_id, _ in ours}
@@ -182,7 +182,7 @@ class AdminModel(FlowModel):
         return Cancellation.DEAD
 
     def living_holder(self, key: str) -> str | None:
-        """The job that holds a deduplication key; one that can never run holds nothing."""
+        """Return the job that holds a deduplication key, unless that job can never run."""
         holder = self.claims.get(key, ("", False))[0]
         row = self.rows.get(holder)
         return holder if row and row.state != "dead" and (row.cancel is None or row.state == "active") else None
@@ -193,7 +193,7 @@ class AdminModel(FlowModel):
         return row is not None and row.state == "active" and (replace or row.cancel is not None)
 
     def replace_waiting(self, job_id: str, payload: bytes, at: Span) -> None:
-        """The newest payload and the earlier time."""
+        """Replace a waiting job's payload, and keep the earlier of the two due times."""
         row = self.rows[job_id]
         row.payload, row.failures = payload, None
         if row.state == "pending" and row.attempts:
@@ -239,7 +239,7 @@ class AdminModel(FlowModel):
 
     def drain(self, budget: int, *, scheduled: bool) -> int:
         drained = 0
-        while scheduled and self.schedule and drained < budget:  # a child's end may put its parent there
+        while scheduled and self.schedule and drained < budget:  # draining a child may schedule its parent
             order = sorted(self.schedule, key=lambda job_id: (self.schedule[job_id].low, job_id))[: budget - drained]
             for job_id in order:
                 del self.schedule[job_id]

@@ -1,4 +1,4 @@
-"""The model's flows (protocol §8): completion and death told to parents, here at once, elsewhere by the outbox."""
+"""The model's flows (protocol §8). A parent is notified directly in the child's queue, and otherwise by the outbox."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from support.statemachine.model_lanes import LaneModel
 
 @dataclass
 class ParentKeys:
-    """What a parent knows of its children; they outlive its row when it is finished."""
+    """A parent's records of its children, which outlive its row once it has completed."""
 
     left: int
     processed: dict[str, bytes] = field(default_factory=dict)
@@ -22,13 +22,13 @@ class ParentKeys:
     unsuccessful: dict[str, bytes] = field(default_factory=dict)
 
     def counted(self, child: str) -> bool:
-        """Whether the count was lowered for this child."""
+        """Whether this child has already decremented `left`."""
         return child in self.processed or child in self.unsuccessful
 
 
 @dataclass(frozen=True)
 class Placed:
-    """A node of a flow as one queue is told of it."""
+    """A flow's node as it is sent to one queue."""
 
     id: str
     payload: bytes
@@ -47,7 +47,7 @@ class FlowModel(LaneModel):
     outbox: list[bytes] = field(default_factory=list)
     results: dict[str, bytes] = field(default_factory=dict)
     claims: dict[str, tuple[str, bool]] = field(default_factory=dict)
-    """Deduplication key to the job behind it, and whether a window ends it."""
+    """For each deduplication key, the job that holds it and whether the key has a time window."""
 
     def known(self, job_id: str) -> bool:
         """Whether an admission of this id is a duplicate."""
@@ -56,30 +56,30 @@ class FlowModel(LaneModel):
     # -- the end of a job ---------------------------------------------------------------------------------------
 
     def free_key(self, job_id: str) -> None:
-        """The deduplication key of a job is free, when it still names it."""
+        """Release a job's deduplication key, if the job still holds it."""
         key = self.rows[job_id].dedup
         if key is not None and self.claims.get(key, ("", False))[0] == job_id:
             del self.claims[key]
 
     def mark_dead(self, job_id: str, reason: bytes) -> None:
-        """Make it dead, without a word to the parent."""
+        """Mark a job as dead without notifying its parent."""
         Model.make_dead(self, job_id, reason)
         self.free_key(job_id)
 
     def make_dead(self, job_id: str, reason: bytes) -> None:
-        """Make it dead; its parent is told."""
+        """Mark a job as dead and notify its parent."""
         self.mark_dead(job_id, reason)
         self.signal_death(job_id, reason)
 
     def forget(self, job_id: str, reason: bytes) -> None:
-        """Deleted, which is a death to its parent; it is out of its place."""
+        """Delete a job that has already left its place. Its parent is notified as for a death."""
         self.signal_death(job_id, reason)
         self.free_key(job_id)
         del self.rows[job_id]
         self.books.pop(job_id, None)
 
     def retire(self, jobs: Sequence[Finished]) -> list[Completion | str]:
-        """Completes jobs in one step; the parents are told when all are gone."""
+        """Complete jobs in one step, and notify their parents after all the rows are deleted."""
         answers: list[Completion | str] = []
         signals: list[tuple[str, str, str | None, bytes]] = []
         for job in jobs:
@@ -119,7 +119,7 @@ class FlowModel(LaneModel):
     # -- signals ------------------------------------------------------------------------------------------------
 
     def parent_of(self, job_id: str) -> ParentKeys | None:
-        """The subkeys of a parent that is there."""
+        """Return a parent's subkeys, or None if the parent has no row."""
         return self.books.get(job_id) if job_id in self.rows else None
 
     def count_down(self, parent: str) -> None:
@@ -131,7 +131,7 @@ class FlowModel(LaneModel):
             self.release_parent(parent)
 
     def release_parent(self, parent: str) -> None:
-        """Its delay counts from now. It reaches a lane through the schedule."""
+        """Release a parent, whose delay starts now. A parent with a lane is scheduled first."""
         row = self.rows[parent]
         due = self.now + (row.delay_ms or 0)
         due = Span(max(due.low, row.at_ms or 0), max(due.high, row.at_ms or 0))
@@ -142,7 +142,7 @@ class FlowModel(LaneModel):
             self.to_place(parent)
 
     def child_done(self, parent: str, child: str, result: bytes) -> None:
-        """A child counts once; one that had failed its parent and now succeeds counts now."""
+        """Record a child's completion once, even if that child had failed its parent before."""
         books = self.parent_of(parent)
         if books is None or books.counted(child):
             return
@@ -151,7 +151,7 @@ class FlowModel(LaneModel):
         self.count_down(parent)
 
     def child_dead(self, parent: str, child: str, policy: str, reason: bytes) -> bool:
-        """Whether the parent died of it."""
+        """Record a child's death, and return whether the parent died as a result."""
         books = self.parent_of(parent)
         if books is None or books.counted(child):
             return False
@@ -176,7 +176,7 @@ class FlowModel(LaneModel):
             self.child_done(parent, child, result)
 
     def signal_death(self, job_id: str, reason: bytes) -> bytes | None:
-        """Up through every level that dies of it; gives what it has put into the outbox."""
+        """Propagate a death up through the parents that die as a result. Return the outbox entry added, if any."""
         row = self.rows[job_id]
         if row.parent is None:
             return None
@@ -189,13 +189,13 @@ class FlowModel(LaneModel):
         return None
 
     def death_entry(self, job_id: str, reason: bytes) -> bytes:
-        """What the death of a child of a parent in another queue leaves in the outbox."""
+        """Return the outbox entry for the death of a child whose parent is in another queue."""
         row = self.rows[job_id]
         words = ("", "fail", row.parent_queue or "", row.parent or "", job_id, row.parent_policy or "fp")
         return b"\0".join((*(word.encode() for word in words), reason))
 
     def doubts(self, entry: bytes) -> str | None:
-        """The child whose death the entry says, when its parent is held and has one on record."""
+        """Return the child whose death the entry reports, if its waiting parent has already recorded a death for it."""
         if not entry.startswith(b"\0fail\0"):
             return None
         parent, child, policy = (word.decode() for word in entry.split(b"\0", 6)[3:6])
@@ -205,7 +205,7 @@ class FlowModel(LaneModel):
         return child if child in books.failed and not books.counted(child) else None
 
     def withdraw(self, entry: bytes, child: str) -> bool:
-        """Whether a doubted death is of an earlier life."""
+        """Return whether a doubted death notice is obsolete. If the child was reprocessed, remove the notice."""
         row = self.rows.get(child)
         if row is not None and row.state != "dead":
             self.settle_entry(entry)
@@ -213,7 +213,7 @@ class FlowModel(LaneModel):
         return entry not in self.outbox
 
     def deliver(self, entry: bytes) -> bytes | None:
-        """A signal from elsewhere; gives the one that it has brought about for the next queue."""
+        """Apply a parent notice from another queue. Return the resulting notice for the next queue, if any."""
         if entry.startswith(b"\0fail\0"):
             _, _, _, parent, child, policy, text = entry.split(b"\0", 6)
             if self.child_dead(parent.decode(), child.decode(), policy.decode(), text):
@@ -232,11 +232,11 @@ class FlowModel(LaneModel):
     # -- adding -------------------------------------------------------------------------------------------------
 
     def there(self, job_id: str) -> bool:
-        """Whether a node is left alone: it lives, has a kept result, or was a parent that is finished."""
+        """Whether a node counts as already added: it has a row or a kept result, or is a completed parent."""
         return self.known(job_id) or job_id in self.books
 
     def stranger(self, job_id: str, parent: str, parent_queue: str, children: int) -> str:
-        """Why the row under a node's id is not that node's, or nothing."""
+        """Return why the row under a node's id belongs to another job, or an empty string."""
         row = self.rows.get(job_id)
         if row is None:
             return ""
@@ -256,7 +256,7 @@ class FlowModel(LaneModel):
         return (row.parent, row.parent_queue or "") == (parent, parent_queue)
 
     def flow_add(self, nodes: Sequence[Placed]) -> list[int] | str:
-        """The answers, or the refusal, which comes before the first change."""
+        """Return 1 or 0 for whether each node was added, or an error, in which case nothing has changed."""
         held: set[str] = set()
         plan: list[str] = []
         for node in nodes:
@@ -283,7 +283,7 @@ class FlowModel(LaneModel):
         return [int(what == "new") for what in plan]
 
     def plant(self, node: Placed) -> None:
-        """A node that is new: held, claimable or scheduled."""
+        """Add a new node as a waiting parent, a pending job or a scheduled job."""
         row = self.rows[node.id] = Row(node.payload, parent=node.parent or None)
         row.parent_policy = node.policy or None
         row.parent_queue = node.parent_queue or None
@@ -295,7 +295,7 @@ class FlowModel(LaneModel):
             self.add(node.id, row, node.options)
 
     def count_at_once(self, node: Placed) -> None:
-        """The end that a child had before its parent was held."""
+        """Notify the parent of a child that finished before the parent was added."""
         row = self.rows.get(node.id)
         if row is None:
             self.signal_done(node.id, node.parent, node.parent_queue or None, self.results.get(node.id, b""))
@@ -303,11 +303,11 @@ class FlowModel(LaneModel):
             self.signal_death(node.id, row.last_error or b"")
 
     def needless(self, parent: str, child: str) -> bool:
-        """Whether a parent in this queue needs the child no more."""
+        """Whether a parent in this queue no longer needs the child."""
         return parent not in self.rows or self.recorded(parent, [child])[0] == 1
 
     def recorded(self, parent: str, children: Sequence[str]) -> tuple[int, ...]:
-        """Of each child: 1 it needs no adding, 0 its parent waits for it, 2 there is and was no such parent."""
+        """For each child, return 1 if it need not be added, 0 if its parent waits for it, 2 for an unknown parent."""
         books = self.books.get(parent, ParentKeys(0))
         gone = None if parent in self.rows else 1 if self.there(parent) else 2
         return tuple(
@@ -315,11 +315,11 @@ class FlowModel(LaneModel):
         )
 
     def strangers(self, nodes: Sequence[tuple[str, str, str, int]]) -> tuple[str, ...]:
-        """Of each node: why its row is not its own, or nothing."""
+        """For each node, return why its row belongs to another job, or an empty string."""
         return tuple(self.stranger(*node) for node in nodes)
 
     def flow_there(self, children: Sequence[tuple[str, str, str]]) -> tuple[bool, ...]:
-        """Of children of parents elsewhere: which live as theirs, or have a signal on its way."""
+        """For each child of a parent in another queue, return whether it is alive or has a notice in the outbox."""
         out: list[bool] = []
         for child, parent, queue in children:
             head = b"\0".join((queue.encode(), parent.encode(), child.encode(), b""))

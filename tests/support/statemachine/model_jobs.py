@@ -1,4 +1,4 @@
-"""The model's flat verbs (protocol §5), and the claim that serves flat work and lanes by turn (§12.3)."""
+"""The model's flat verbs (protocol §5), and the claim that alternates between flat jobs and lanes (§12.3)."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class JobModel(Model):
     # -- claims -------------------------------------------------------------------------------------------------
 
     def gate(self, want: int) -> tuple[int, Idle | None]:
-        """How many the queue lets into hands, and why fewer."""
+        """Return how many jobs may be claimed, and the reason if that is fewer than `want`."""
         if self.paused:
             return 0, Idle.PAUSED
         room = self.room()
@@ -76,25 +76,25 @@ class JobModel(Model):
         return True
 
     def take_flat(self, deadline: Span, out: list[Claimed]) -> bool:
-        """The lowest flat id."""
+        """Claim the first flat job, by priority and then by id."""
         while self.pending:
             if self.take(min(self.pending, key=self.rank), deadline, out):
                 return True
         return False
 
     def take_turn(self, share: Callable[[str], int], deadline: Span, out: list[Claimed]) -> bool:
-        """One step of the ring: up to `share` jobs of the first lane that gives any."""
+        """Advance the ring: claim up to `share` jobs from the first lane that has a claimable job."""
         before = len(out)
         while self.ring and len(out) == before:
             group = self.ring[0]
-            # To the end first: what the step does to the lane then takes it off or leaves it there.
+            # Rotate the lane to the back first. The claims below remove it from the ring if necessary.
             self.ring.append(self.ring.pop(0))
             while len(out) - before < share(group) and self.served(group):
                 self.take(min(self.lanes[group], key=self.rank), deadline, out)
         return len(out) > before
 
     def begin_turn(self, deadline: Span, out: list[Claimed]) -> bool:
-        """The first job of the next lane, which is then owed the rest of its weight."""
+        """Claim the first job of the next lane, whose turn then lasts for the rest of its weight."""
         if not self.take_turn(lambda _: 1, deadline, out):
             return False
         group = str(out[-1].group)
@@ -129,7 +129,7 @@ class JobModel(Model):
     # -- settling -------------------------------------------------------------------------------------------------
 
     def refusal(self, verb: str, job_id: str, token: int, places: tuple[str, ...]) -> str | None:
-        """Why a holder may not: its token, or where the job lies."""
+        """Return the error for a wrong token or a job outside `places`, or None if the verb is allowed."""
         row = self.rows[job_id]
         if row.attempts != token:
             return f"EMQSTALE {verb} token mismatch"
@@ -153,7 +153,7 @@ class JobModel(Model):
         return RetryReply.DEAD
 
     def minded(self, job_id: str) -> bool:
-        """Whether a job out of active was cancelled, and so is made dead."""
+        """If a job that has left active has a cancel request, mark it as dead. Return whether it had one."""
         cancel_reason = self.rows[job_id].cancel
         if cancel_reason is not None:
             self.make_dead(job_id, cancel_reason)
@@ -195,7 +195,7 @@ class JobModel(Model):
     # -- time -------------------------------------------------------------------------------------------------------
 
     def past(self, members: dict[str, Span], limit: int) -> list[str]:
-        """The members whose instant has come, the earliest first."""
+        """Return the members that are due, earliest first."""
         come = sorted((span.low, job_id) for job_id, span in members.items() if span.high <= self.now.low)
         return [job_id for _, job_id in come[:limit]]
 
@@ -232,7 +232,7 @@ class JobModel(Model):
                 recovered.append(job_id)
         return Sweep(tuple(recovered), tuple(dead), cancelled=cancelled)
 
-    # -- looking ------------------------------------------------------------------------------------------------------
+    # -- inspection ---------------------------------------------------------------------------------------------------
 
     def counts(self) -> Counts:
         sizes = (len(self.pending), len(self.active), len(self.schedule), len(self.dead))

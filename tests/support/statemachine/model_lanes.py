@@ -66,7 +66,7 @@ class LaneModel(RepeatModel):
         return answer
 
     def shorten_wait(self, job_id: str, due: Span) -> bool:
-        """If a lane waits for the job, it does so until `due` at most."""
+        """If a lane waits for the job, shorten that wait to end by `due`."""
         group = self.rows[job_id].group if job_id in self.rows else None
         if group is None or (was := self.wait_for(job_id)) is None:
             return False
@@ -101,5 +101,5 @@ class LaneModel(RepeatModel):
         self.leave(job_id)
         row.group = group
         self.to_place(job_id)
-        self.opened = max(self.waiting() - waiting, 0)  # a move between two lanes that are served opens nothing
+        self.opened = max(self.waiting() - waiting, 0)  # a move between two open lanes makes nothing claimable
         return 1

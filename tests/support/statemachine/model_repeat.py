@@ -11,7 +11,7 @@ from support.statemachine.model_jobs import JobModel
 
 @dataclass(slots=True)
 class ModelSchedule:
-    """What a name stands for, and when it runs next."""
+    """A schedule's definition and next run time."""
 
     every_ms: int
     template: bytes
@@ -26,12 +26,12 @@ class RepeatModel(JobModel):
     first_name: str | None = None
 
     def begin(self, now: Span) -> None:
-        """A step begins."""
+        """Reset the state for a new step."""
         JobModel.begin(self, now)
         self.first_name = None
 
     def owed(self, before: int) -> Span:
-        """One more token for a schedule that is now the earliest."""
+        """Add one wake token if a schedule has become the earliest."""
         owed = JobModel.owed(self, before)
         if self.first_name is not None and not self.swept:
             first = min(self.repeats, key=lambda name: (self.repeats[name].at.low, name))
@@ -39,7 +39,7 @@ class RepeatModel(JobModel):
         return owed
 
     def next_at(self) -> Span | None:
-        """The earliest of schedule, schedules and rests. A parent that this step released has no exact time yet."""
+        """Return the earliest time of any scheduled job, schedule or rest. A newly released parent's is inexact."""
         spans = [*self.schedule.values(), *(each.at for each in self.repeats.values())]
         spans += [rest.ends for rest in self.rests.values()]
         return Span(min(span.low for span in spans), min(span.high for span in spans)) if spans else None
@@ -77,7 +77,7 @@ class RepeatModel(JobModel):
         return True
 
     def fire(self, name: str, score: int, job_id: str) -> tuple[Firing, Span | None]:
-        """The verdict, and where the next score lies."""
+        """Return the verdict and the range of the schedule's next score."""
         if name not in self.repeats:
             return Firing.LOST, None
         known = self.repeats[name]
@@ -96,7 +96,7 @@ class RepeatModel(JobModel):
         return Firing.FIRED, known.at
 
     def settle_repeats(self, scores: dict[str, float]) -> list[str]:
-        """Where the server's schedules are not the model's."""
+        """List the differences between the server's schedules and the model's."""
         if set(scores) != set(self.repeats):
             return [f"recurrences: the model has {set(self.repeats)}, the server {set(scores)}"]
         out: list[str] = []
@@ -109,5 +109,5 @@ class RepeatModel(JobModel):
 
 
 def agrees(fired: Fired, verdict: Firing, at: Span | None) -> bool:
-    """Whether an answer is the one foreseen."""
+    """Whether a reply matches the model's prediction."""
     return fired.verdict is verdict and (fired.next_ms is None if at is None else fired.next_ms in at)

@@ -26,7 +26,7 @@ keys_ = st.sampled_from(KEYS)
 
 
 class AdminRules(ModelMachine):
-    """What operators do, and what time does to what they have set."""
+    """Operators' actions, and the expiry of rate windows, locks and keys."""
 
     # -- settings -----------------------------------------------------------------------------------------------------
 
@@ -58,7 +58,7 @@ class AdminRules(ModelMachine):
 
     @rule(how=st.sampled_from(["over", "over", "no end", "half an hour"]))
     def rate_window(self, how: str) -> None:
-        """A window ends, is left without an end by another client, or is cut short."""
+        """Expire the rate window, remove its TTL as another client might, or shorten it."""
         model, key = self.model, self.keys.limiter
         if not model.spent:
             return
@@ -82,13 +82,13 @@ class AdminRules(ModelMachine):
 
     @rule(who=st.lists(holders, min_size=1, max_size=4))
     def keep(self, who: list[Holder]) -> None:
-        """The beat of a lease keeper: from now on the jobs are locked."""
+        """Renew leases as the lease keeper does, which locks the jobs."""
         batch = [self.holder(each) for each in who]
         self.step(workers.keep_leases(self.queue, batch, lease_ms=HOUR), lambda: self.model.keep(batch, HOUR))
 
     @rule(pick=picks)
     def lock_ends(self, pick: int) -> None:
-        """A worker has not been heard of for two leases."""
+        """Expire a job's lock, as when its worker has been silent for two leases."""
         if self.model.locks:
             job_id = sorted(self.model.locks)[pick % len(self.model.locks)]
             self.model.locks.discard(job_id)
@@ -143,6 +143,6 @@ class AdminRules(ModelMachine):
 
     @rule(key=keys_)
     def window_of_key_ends(self, key: str) -> None:
-        """A deduplication key is free before its job has ended."""
+        """Expire a deduplication key before its job has finished."""
         if self.model.claims.pop(key, None):
             self.by_hand("key ends", "DEL", f"{self.keys.base}de:{key}")

@@ -12,7 +12,7 @@ from support.statemachine.model import Span
 
 
 class DeadRules(ModelMachine):
-    """Deaths of every kind, and lives after them."""
+    """Rules that cancel, remove, drain, purge and reprocess jobs."""
 
     # -- dead jobs -------------------------------------------------------------------------------------------------
 
@@ -22,7 +22,7 @@ class DeadRules(ModelMachine):
         budget=small,
     )
     def retain(self, most: int | None, age_ms: int | None, budget: int) -> None:
-        """A few steps of the pump under new settings."""
+        """Change the retention settings, and run two retention steps as the pump would."""
         model = self.model
 
         def foresee() -> None:
@@ -37,7 +37,7 @@ class DeadRules(ModelMachine):
 
     @rule(pick=picks, died_ms=st.sampled_from([None, 1_000]))
     def age_dead(self, pick: int, died_ms: int | None) -> None:
-        """A dead job has lain there for long, or another client has made it dead."""
+        """Backdate a job's death, or remove its time of death, as if another client had marked it as dead."""
         if self.model.dead:
             job_id = sorted(self.model.dead)[pick % len(self.model.dead)]
             self.model.rows[job_id].died = None if died_ms is None else Span.at(died_ms)
@@ -70,7 +70,7 @@ class DeadRules(ModelMachine):
 
     @rule(children=st.booleans(), parents=st.booleans())
     def second_lives(self, children: bool, parents: bool) -> None:
-        """All the dead of one generation run again."""
+        """Reprocess all dead parents, all other dead jobs, or both."""
         for job_id in sorted(self.model.dead):
             if parents if job_id in self.model.books else children:
                 call = admin.reprocess_job(self.queue, job_id)

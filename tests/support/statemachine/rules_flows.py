@@ -22,7 +22,7 @@ from support.statemachine.model import Options
 from support.statemachine.model_admin import AdminModel
 from support.statemachine.model_flows import Placed
 
-# Nodes of a tree: who, what its death means, whether it lies in the other queue, which of those before is its parent,
+# A tree's node: its id's index, its death policy, whether it is in the other queue, which earlier node is its parent,
 # and its options.
 NodeSpec = tuple[int, OnDeath, bool, int, Options]
 trees = st.lists(
@@ -37,7 +37,7 @@ trees = st.lists(
     max_size=6,
     unique_by=lambda node_spec: node_spec[0],
 )
-# How many calls of an addition are made before its caller dies.
+# How many calls a flow's sender makes before it dies.
 cuts = st.sampled_from([1, 2, 99, 99, 99])
 
 
@@ -47,7 +47,7 @@ def queue_of(call: Call[Any]) -> str:
 
 
 def placed(args: tuple[Any, ...]) -> list[Placed]:
-    """The nodes as a call names them."""
+    """Parse the nodes from a call's arguments."""
     out: list[Placed] = []
     end = next((i for i in range(0, len(args), 5) if args[i] == ""), len(args))
     said = {args[i : i + 2]: args[i + 2] for i in range(end + 1, len(args), 3)}
@@ -60,7 +60,7 @@ def placed(args: tuple[Any, ...]) -> list[Placed]:
 
 
 class FlowRules(ModelMachine):
-    """Trees of two levels and more, added again at any time; signals delivered late, twice, out of order."""
+    """Flows of two or more levels, added again at any time, with late, repeated or reordered parent notices."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -69,7 +69,7 @@ class FlowRules(ModelMachine):
         self.deaths: list[tuple[str, bytes]] = []
 
     def tree(self, node_specs: list[NodeSpec], *, spread: bool) -> Node:
-        """The flow that the sprouts stand for, its root in the queue at hand."""
+        """Build the flow that `node_specs` describe, with its root in the current queue."""
         other = QUEUES[self.queue == QUEUES[0]]
         children: dict[int, list[int]] = {}
         for i, (_, _, _, above, _) in enumerate(node_specs[1:], 1):
@@ -84,13 +84,13 @@ class FlowRules(ModelMachine):
         return node(0)
 
     def renew(self, node_specs: list[NodeSpec]) -> None:
-        """Ids that no queue has seen for the nodes of a tree to come."""
+        """Replace the ids of these nodes with new ones, where either queue already knows them."""
         for pick, *_ in node_specs:
             if any(model.there(self.ids[pick]) for model in self.models.values()):
                 self.ids[pick] = MINTER.mint()
 
     def foreseen(self, call: Call[Any], model: AdminModel) -> Callable[[], Any]:
-        """What the model says of one call of an addition."""
+        """Return a function that predicts the reply to one of the calls that add a flow."""
         args: tuple[Any, ...] = call.args
         if call.verb == "flow there":
             return lambda: (list(model.flow_there([args[i : i + 3] for i in range(1, len(args), 3)])), 0)
@@ -107,14 +107,14 @@ class FlowRules(ModelMachine):
         return added
 
     def plant(self, root: Node, calls: int) -> None:
-        """Adds a flow, as many calls of it as its caller lives to make; a job of another's ends it."""
+        """Add a flow, stopping after `calls` calls or at an id that belongs to another job."""
         plan: Plan[Any] = flows.add(root)
         answer: Any = None
         with suppress(StopIteration, StateError):
             for _ in range(calls):
                 call = plan.throw(answer) if isinstance(answer, ServerError) else plan.send(answer)
                 while call.verb.startswith(("flow backup", "flow room", "flow abandon")):
-                    call = plan.send(1)  # only a worker reads the copy, and there is none here
+                    call = plan.send(1)  # only a worker reads the backup, and there is none here
                 if call.verb == "flow add":
                     call = replace(call, keys=(keys(queue_of(call)).pending,))
                 queue = queue_of(call)
@@ -122,13 +122,13 @@ class FlowRules(ModelMachine):
 
     @rule(node_specs=trees, spread=st.booleans(), calls=cuts)
     def grow_flow(self, node_specs: list[NodeSpec], spread: bool, calls: int) -> None:
-        """A flow of jobs that nobody knows yet."""
+        """Add a flow whose ids are all new."""
         self.renew(node_specs)
         self.add_flow(node_specs, spread, calls)
 
     @rule(node_specs=trees, spread=st.booleans(), calls=cuts)
     def add_flow(self, node_specs: list[NodeSpec], spread: bool, calls: int) -> None:
-        """A flow of which some jobs may be there, in this family, in another, or alone."""
+        """Add a flow whose ids may already be in use: in this flow, in another, or by single jobs."""
         self.trees.append(self.tree(node_specs, spread=spread))
         self.plant(self.trees[-1], calls)
 
@@ -140,7 +140,7 @@ class FlowRules(ModelMachine):
     # -- the outbox ---------------------------------------------------------------------------------------------------
 
     def deliver(self, entry: bytes, *, asks: bool = False) -> bool:
-        """Brings a signal to its queue, where a pump that asks offers it first; False when it cannot be read."""
+        """Deliver a parent notice, with `asks` by offering it first. Return False if the notice is unreadable."""
         try:
             call = flows.offer(entry) if asks else flows.deliver(entry)
         except InvalidInputError:
@@ -169,7 +169,7 @@ class FlowRules(ModelMachine):
         asks=st.booleans(),
     )
     def pump_outbox(self, limit: int, times: int, dies: bool, asks: bool) -> None:
-        """Some signals are delivered, once or twice, and removed unless the pump dies before it could."""
+        """Deliver some parent notices once or twice, and remove them unless the pump `dies` first."""
         model = self.model
         entries = self.step(flows.outbox(self.queue, limit=limit), lambda: tuple(model.outbox[:limit]))
         for entry in entries:
@@ -188,7 +188,7 @@ class FlowRules(ModelMachine):
 
     @rule(index=picks, asks=st.booleans())
     def late_letter(self, index: int, asks: bool) -> None:
-        """A pump that was frozen delivers what another has long delivered and removed."""
+        """Deliver a notice again, as a frozen pump would after another pump has delivered and removed it."""
         if self.letters:
             entry = self.letters[-1 - index % len(self.letters)]
             self.deliver(entry, asks=asks)
@@ -196,7 +196,7 @@ class FlowRules(ModelMachine):
 
     @rule(index=picks, child_too=st.booleans(), settled=st.booleans())
     def hear_of_a_death_again(self, index: int, child_too: bool, settled: bool) -> None:
-        """The parent is reprocessed, and its child may have, when a frozen pump offers the death once more."""
+        """Reprocess a parent, and perhaps its child, then offer the child's death again as a frozen pump would."""
         if not self.deaths:
             return
         here, (queue, entry) = self.queue, self.deaths[-1 - index % len(self.deaths)]
@@ -213,7 +213,7 @@ class FlowRules(ModelMachine):
 
     @rule(pick=picks)
     def ask_about_a_death(self, pick: int) -> None:
-        """A pump asks whether a death still stands, be it one that has gone from the outbox."""
+        """Ask whether a death notice is still valid, even one that has left the outbox."""
         deaths = [entry for queue, entry in self.deaths if queue == self.queue] + self.model.outbox
         readable = [entry for entry in deaths if entry.startswith(b"\0fail\0") and entry.split(b"\0", 6)[5] != b"zz"]
         job_id = self.among(set(self.model.rows), pick)
@@ -223,7 +223,7 @@ class FlowRules(ModelMachine):
 
     @rule(second=st.booleans(), times=st.integers(1, 3))
     def pump_all(self, second: bool, times: int) -> None:
-        """Every signal of a queue arrives, some more than once."""
+        """Deliver up to nine parent notices of a queue, each one `times` times."""
         here = self.queue
         self.take_up(QUEUES[second])
         self.pump_outbox(9, times, False, True)
@@ -231,11 +231,11 @@ class FlowRules(ModelMachine):
 
     @rule(garbage=st.sampled_from([b"", b"q\0JOB\0", b"\0fail\0q\0x\0y\0zz\0e"]))
     def spoil_outbox(self, garbage: bytes) -> None:
-        """Another client has left what nobody can read."""
+        """Add an unreadable entry to the outbox, as another client might."""
         self.model.outbox.append(garbage)
         self.by_hand("spoil outbox", "RPUSH", self.keys.outbox, garbage)
 
-    # -- looking ------------------------------------------------------------------------------------------------------
+    # -- inspection ---------------------------------------------------------------------------------------------------
 
     @rule(pick=picks)
     def look_at_family(self, pick: int) -> None:

@@ -117,7 +117,7 @@ class JobRules(ModelMachine):
 
     @rule(pick=picks)
     def result_ends(self, pick: int) -> None:
-        """A kept result has lived its time."""
+        """Expire a kept result."""
         if self.model.results:
             job_id = sorted(self.model.results)[pick % len(self.model.results)]
             del self.model.results[job_id]
@@ -177,17 +177,17 @@ class JobRules(ModelMachine):
 
     @rule(chosen=some)
     def lapse(self, chosen: list[int]) -> None:
-        """Leases have ended."""
+        """Expire some leases."""
         self.come(self.model.active, self.keys.active, chosen)
 
     @rule(chosen=some)
     def fall_due(self, chosen: list[int]) -> None:
-        """Run-ats have come."""
+        """Make some scheduled jobs due."""
         self.come(self.model.schedule, self.keys.schedule, chosen)
 
     @rule(pick=picks)
     def lose_payload(self, pick: int) -> None:
-        """Another client has spoilt a row."""
+        """Delete a job's payload, as a faulty client might."""
         row = self.model.rows.get(self.ids[pick])
         if row and row.payload is not None:
             row.payload = None
@@ -205,7 +205,7 @@ class JobRules(ModelMachine):
     def sweep(self, most: int, limit: int) -> None:
         self.step(jobs.sweep(self.queue, max_stalled=most, limit=limit), lambda: self.model.sweep(most, limit))
 
-    # -- looking ------------------------------------------------------------------------------------------------------
+    # -- inspection ---------------------------------------------------------------------------------------------------
 
     @rule(pick=picks)
     def look(self, pick: int) -> None:

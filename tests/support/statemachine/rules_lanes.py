@@ -1,4 +1,4 @@
-"""Rules of the state machine: lanes (protocol §6). For pauses with an end, see rules_rests.py."""
+"""Rules of the state machine: lanes (protocol §6). For timed pauses, see rules_rests.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rules of the state machine: pauses with an end, and lanes that wait for a job (protocol §6).
+"""Rules of the state machine: timed pauses, and lanes that wait for a job (protocol §6).
 
 For other pauses, see rules_lanes.py.
 """
@@ -31,14 +31,14 @@ hours_ = st.sampled_from(["", "09:00-17:00"])
 
 
 class RestRules(ModelMachine):
-    """Jobs that keep their place, and all that can end or move the wait for them."""
+    """Jobs that keep their place in a lane, and everything that can end or change the lane's wait."""
 
     def claim_one(self) -> None:
         call = jobs.claim_many(self.queue, 1, lease_ms=HOUR)
         self.claimed(self.step(call, lambda: self.model.claim(1, HOUR), self.same_claims))
 
     def awaited(self, pick: int) -> str:
-        """A job for which a lane waits, mostly."""
+        """Return a job, usually one for which a lane waits."""
         return self.among({rest.job for rest in self.model.rests.values() if rest.job}, pick)
 
     def send_with_key(self, job_id: str, group: str | None, key: str, delay_ms: int | None) -> None:
@@ -82,7 +82,7 @@ class RestRules(ModelMachine):
         model, span_ms = self.model, self.a_span_apart(size)
         self.step(lanes.pause_for(self.queue, group, span_ms), lambda: model.pause_lane_for(group, model.now + span_ms))
 
-    # -- it moves or ends ---------------------------------------------------------------------------------------------
+    # -- a wait changes or ends ---------------------------------------------------------------------------------------
 
     @rule(pick=picks)
     def end_wait(self, pick: int) -> None:
@@ -110,7 +110,7 @@ class RestRules(ModelMachine):
 
     @rule(group=groups)
     def rest_is_over(self, group: str) -> None:
-        """Its end has come, and that of any other pause a millisecond before."""
+        """Make a lane's rest expire. If the lane waits for a job, its own pause expires a millisecond earlier."""
         if (rest := self.model.rests.get(group)) is None:
             return
         ends = Span.at(self.an_instant_ago())

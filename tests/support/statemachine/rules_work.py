@@ -1,4 +1,4 @@
-"""Rules of the state machine: whole stretches of work, so that it comes far in few steps."""
+"""Rules of the state machine: whole sequences of work, so that few steps reach deep states."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from support.statemachine.machine import (
 )
 from support.statemachine.model import Options, Span
 
-# How a job that was claimed ends: cancelled, it is made dead by whatever would let it run another time, or by a claim.
+# How a claimed job ends. A cancelled job dies in the verb that would requeue it, or at its next claim.
 ends = st.one_of(
     st.sampled_from(["done", "done", "dies", "dies", "lapses", "late", "stalls", "again", "stays"]),
     st.sampled_from(["fails", "snoozes", "reaped"]),
@@ -31,13 +31,13 @@ ends = st.one_of(
 )
 Fate = tuple[str, tuple[bytes, int]]
 fates_ = st.lists(st.tuples(ends, legacies), min_size=2, max_size=6)
-# A callback: under which id, None for a new one, and with which options.
+# A callback: its id's index (None for a new id) and its options.
 Then = tuple[int | None, Options]
 thens = st.tuples(st.none() | picks, job_options)
 
 
 class WorkRules(ModelMachine):
-    """A worker that claims a few jobs and brings each to an end."""
+    """A worker that claims a few jobs and settles each one."""
 
     @rule(first=st.sampled_from([True, True, False]))
     def turn_to(self, first: bool) -> None:
@@ -49,7 +49,7 @@ class WorkRules(ModelMachine):
     def work(self, fates: list[Fate], elsewhere: bool) -> None:
         self.shift(fates, elsewhere=elsewhere)
 
-    # As often again: a worker does more than an operator.
+    # Duplicates `work` so that it is chosen more often: workers act more often than operators.
     @rule(fates=fates_, elsewhere=st.booleans())
     def work_on(self, fates: list[Fate], elsewhere: bool) -> None:
         self.shift(fates, elsewhere=elsewhere)
@@ -63,14 +63,14 @@ class WorkRules(ModelMachine):
         self.shift(fates, elsewhere=True)
 
     def shift(self, fates: list[Fate], *, elsewhere: bool) -> None:
-        """Claims as many jobs as there are fates, and gives each its own."""
+        """Claim one job for each fate, and apply that fate to it."""
         here = self.queue
         if elsewhere:
             self.take_up(QUEUES[here == QUEUES[0]])
         model, queue = self.model, self.queue
         if model.paused:
             self.step(admin.resume_queue(queue), model.resume_queue)
-        if model.past(model.schedule, 1):  # a parent reaches its lane only so
+        if model.past(model.schedule, 1):  # a parent reaches its lane only through promotion
             self.step(jobs.promote(queue, 9), lambda: model.promote(9))
         call = jobs.claim_many(queue, len(fates), lease_ms=HOUR)
         claims = self.step(call, lambda: model.claim(len(fates), HOUR), self.same_claims)
@@ -80,7 +80,7 @@ class WorkRules(ModelMachine):
         self.take_up(here)
 
     def end(self, job_id: str, token: int, fate: str, leaves: tuple[bytes, int]) -> None:
-        """Whatever becomes of an active job."""
+        """Apply a fate to an active job."""
         model, queue = self.model, self.queue
         if fate == "done":
             done = Finished(job_id, token, *leaves)
@@ -149,6 +149,6 @@ class WorkRules(ModelMachine):
 
     @rule(pick=picks, payload=st.just(b"p"))
     def bring(self, pick: int, payload: bytes) -> None:
-        """A flat job."""
+        """Enqueue a flat job."""
         job_id = self.ids[pick]
         self.step(jobs.enqueue(self.queue, job_id, payload), lambda: self.model.enqueue(job_id, payload))

@@ -1,4 +1,4 @@
-"""Short programs in the public API. Each says what its user may expect, whichever command fails."""
+"""Short programs that use the public API. Each states what a user may expect, whichever command fails."""
 
 from __future__ import annotations
 

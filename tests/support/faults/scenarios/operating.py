@@ -1,4 +1,4 @@
-"""What an operator does."""
+"""Scenarios for operators' actions."""
 
 import echomq
 from echomq import Discard, chain

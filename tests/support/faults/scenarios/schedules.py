@@ -12,7 +12,7 @@ EVERY_FOUR = {"seconds": 4, "anchor": START, "name": "t", "catch_up": CatchUp.al
 
 
 def define_tick(world, **options):
-    """Return a list that gets the argument and the queue of each run."""
+    """Define the job `tick`, and return a list that collects each run's argument and queue."""
     runs = []
 
     @world.job(**options)
@@ -24,7 +24,7 @@ def define_tick(world, **options):
 
 
 def expect_every_four_seconds(world):
-    """Check that one schedule goes on after the fault, and has left out no time between its first and last run."""
+    """Check that exactly one schedule continues after the fault, and that it has skipped no scheduled time."""
     world.wait_for_jobs()
     count = len(world.tags())
     world.until(lambda: len(world.tags()) > count, "the schedule has stopped")
@@ -77,7 +77,7 @@ def schedule_runs_twice(world, options):
 
 @scenario
 def schedules_simultaneous(world):
-    simultaneous_schedules.PER_TURN = simultaneous_schedules.PER_CALL = 10  # so that a few are enough
+    simultaneous_schedules.PER_TURN = simultaneous_schedules.PER_CALL = 10  # so that a few schedules are enough
     names = [f"customer {number}" for number in range(40)]
 
     @world.job()

@@ -25,7 +25,7 @@ def last_claim_decides_the_outcome(world, fails):
     def slow() -> str:
         world.record("x")
         run = f"run {len(world.effects)}"
-        time.sleep(25)  # a frozen worker comes back during the next run
+        time.sleep(25)  # a frozen worker resumes during the next run
         if fails:
             raise ValueError(run)
         return run

@@ -16,7 +16,7 @@ OBSERVER = "observer"
 """The process whose commands get no faults."""
 
 _ROUTINE_WRITES = {"check_queues", "history_add", "lapsed_requeue_or_dead", "take_wakes", "worker_heartbeat"}
-"""Workers make these in every scenario. Like writes outside any queue, they get faults in the scenario `routine`."""
+"""Workers run these in every scenario. Like writes outside any queue, they get faults in the scenario `routine`."""
 
 _WRITE_FAULTS = [fault for fault in Fault if fault not in TAKEN_ID]
 _READ_FAULTS = [Fault.NO_REPLY, Fault.SILENCE, Fault.PAUSE, Fault.LOADING]
@@ -67,7 +67,7 @@ class Survey:
         """How many handshake commands, reads and routine writes get faults, for each process, name and queue."""
 
     def record(self, command: Command, words: Words) -> None:
-        """Take note of a command that has just run."""
+        """Record a command that has just run."""
         before, self._changes = self._changes, self._count_changes()
         has_written = before != self._changes
         taken_ids = self._taken_ids(command, words)
@@ -90,7 +90,7 @@ class Survey:
         return [fault for fault in faults if not impossible.get(fault)]
 
     def _taken_ids(self, command: Command, words: Words) -> list[Injection]:
-        """Take the id of each job that the command added, either just before it or before the id's first use."""
+        """Return faults that take the id of each job that the command added, just before it or the id's first use."""
         for job_id in _ID.findall(b" ".join(words)) if command.queue else ():
             self._first_mentions.setdefault(job_id, command)
         added = set(self._client.execute("KEYS", "emq:*:job:JOB" + 11 * "?")) - self._rows

@@ -23,7 +23,7 @@ _FREEZE_S = 45
 """Longer than a lease."""
 _LATE_S = 1.2
 _AFTERMATH_S = 1.5
-"""How long a run goes on after its fault has ended, so that the fault's last effects show."""
+"""How long a run continues after its fault has ended, so that delayed effects can appear."""
 _LATENCY_S = 0.00025
 _SEEDED_LATENCIES_S = (0.0001, 0.0005, 0.002, 0.008)
 _READONLY = b"-READONLY You can't write against a read only replica.\r\n"
@@ -38,7 +38,7 @@ class Link:
         self.connection: socket | None = network.server.connect(self.reply)
         self.drops_replies = False
         self.held: list[Words] | None = None
-        """While the link holds requests back, those requests."""
+        """The requests that the link is holding back, or None if it is forwarding them."""
         self.on_client_close: Callable[[], None] = self.close
         self.is_blocked = False
         self._network = network

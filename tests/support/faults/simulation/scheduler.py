@@ -51,7 +51,7 @@ class Thread:
         self._wait_number = 0
 
     def wake(self, seconds: float = 0) -> None:
-        """End the thread's present wait after a delay, unless that wait has ended by then."""
+        """End the thread's current wait after a delay, unless that wait has ended by then."""
         call_later(seconds, self._resume, self._wait_number)
 
     def _resume(self, wait_number: int) -> None:
@@ -135,7 +135,7 @@ class Waiters:
 
 
 def install() -> None:
-    """Replace the clocks that a `FrozenClock` leaves alone."""
+    """Replace the clocks that a `FrozenClock` does not affect."""
     set_clock(0)
     time.monotonic = time.perf_counter = lambda: _UPTIME_S + now_us / 1e6
     time.process_time = lambda: 0.0

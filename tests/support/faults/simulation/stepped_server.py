@@ -19,7 +19,7 @@ from support.raw import RawClient
 _LARGE_REPLY = 32_768
 """The server writes about 64 KB to a client in each pass of its event loop, so more may follow a reply of this size."""
 _SORTED_SCAN = "local page = redis.call('SCAN', unpack(ARGV)); table.sort(page[2]); return page"
-"""Each server process would return the keys in another order."""
+"""Sorts the result of SCAN, whose order differs between server processes."""
 
 
 def _pack(words: list[bytes]) -> bytes:
@@ -59,7 +59,7 @@ class SteppedServer:
         self.client.execute("PING")
 
     def finish_step(self) -> None:
-        """Pass on all that the server has sent, to the oldest connection first."""
+        """Deliver everything that the server has sent, to the oldest connection first."""
         received: dict[int, bytes] = {}
         has_more = True
         while has_more:

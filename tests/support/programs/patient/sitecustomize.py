@@ -1,7 +1,7 @@
-"""Lengthens the limits with which EchoMQ ends a hang, in every process that has this folder on `PYTHONPATH`.
+"""Lengthens the timeouts that guard EchoMQ against hangs, in every process with this folder on `PYTHONPATH`.
 
-On a busy machine, a sound process may take longer than they allow. A limit is set when its module is imported, so
-nothing is imported early, and a program that needs a short limit can assign its own.
+On a busy machine, a healthy process may exceed the defaults. Each timeout is set when its module is imported, so
+nothing is imported early, and a program that needs a short timeout can assign its own.
 """
 
 import sys
