@@ -132,7 +132,7 @@ def left(client: RawClient) -> set[str]:
     [
         (ContractBrokenError("it was blue"), "it was blue"),
         (InvalidInputError("no"), "InvalidInputError: no"),
-        (KeyError("state"), "the reply cannot be read: KeyError: 'state'"),
+        (KeyError("state"), "could not parse the server's reply: KeyError: 'state'"),
     ],
 )
 def test_scenario_that_raises_fails_and_its_keys_are_deleted(
@@ -193,7 +193,7 @@ def test_scenario_with_an_endless_plan_fails_on_timeout(
 
     monkeypatch.setattr("echomq.conformance.scenario_queue.PLAN_S", 0.1)
     (result,) = run(target, [act(lambda scene: scene.run(endless(scene)))])
-    assert (result.status, result.seen) == (ScenarioStatus.FAIL, "pending_size was not done after 0.1 s of calls")
+    assert (result.status, result.seen) == (ScenarioStatus.FAIL, "pending_size was still making calls after 0.1 s")
 
 
 def test_scenario_that_breaks_a_queue_invariant_fails(target: ServerUnderTest) -> None:
@@ -231,13 +231,13 @@ def test_scenario_that_breaks_a_queue_invariant_fails(target: ServerUnderTest) -
 
     wanted = {
         ghost: "has no row",
-        twice: "in 2 places",
-        wrong_state: "its row says b'active'",
-        stray: "is in no place",
+        twice: "in 2 sets",
+        wrong_state: "the state in its row is b'active'",
+        stray: "is not in any set",
         slot: "gactive",
-        ring: "is on the ring and cannot be served",
-        off_ring: "can be served and is not on the ring",
-        flat: "lies in flat pending",
+        ring: "is on the ring but cannot be served",
+        off_ring: "can be served but is not on the ring",
+        flat: "is in the pending set for jobs without a lane",
         tokens: "65 tokens",
     }
     for change, words in wanted.items():
@@ -261,7 +261,7 @@ def test_scenario_fails_if_a_call_expected_to_be_refused_writes_a_key(
         scene.expect_refused(jobs.complete(scene.queue, job.id, 2), "EMQSTALE complete token mismatch")
 
     (result,) = run(target, [act(refused_and_wrote)])
-    assert "it wrote job:JOB" in result.seen
+    assert "must not write anything, but changed job:JOB" in result.seen
 
 
 def test_scenario_needing_a_missing_server_command_is_skipped_with_a_reason(
@@ -269,7 +269,7 @@ def test_scenario_needing_a_missing_server_command_is_skipped_with_a_reason(
 ) -> None:
     monkeypatch.setattr(ServerUnderTest, "has_command", lambda *_: False)
     results = list(run(target, choose(["native_lock_field", "claim", "native_lock_refuses"])))
-    reason = "this server has no hash-field TTL (HPEXPIRE)"
+    reason = "this server does not support hash-field TTL (HPEXPIRE)"
     assert [(result.status, result.seen) for result in results] == [
         (ScenarioStatus.OK, ""),
         (ScenarioStatus.SKIP, reason),
@@ -278,9 +278,11 @@ def test_scenario_needing_a_missing_server_command_is_skipped_with_a_reason(
 
 
 def test_unknown_scenario_name_error_suggests_similar_names() -> None:
-    with pytest.raises(InvalidInputError, match=r"no scenario is named 'flow_fan_in'; the nearest: flow_fanin"):
+    with pytest.raises(InvalidInputError, match=r"no scenario is named 'flow_fan_in'; nearest: flow_fanin"):
         choose(["claim", "flow_fan_in"])
-    with pytest.raises(InvalidInputError, match=r"no scenario is named 'xyzzy'; there are \d+, such as claim"):
+    with pytest.raises(
+        InvalidInputError, match=r"no scenario is named 'xyzzy'; there are \d+ scenarios, such as claim"
+    ):
         choose(["xyzzy"])
 
 

@@ -56,6 +56,6 @@ def test_scenarios_needing_a_disabled_command_are_skipped(start_server: Callable
     server.kill9()  # the tests' own check needs INFO
     assert seen == [
         ("ok", ""),
-        ("skip", "this server has no INFO commandstats"),
-        ("skip", "this server has no CLIENT LIST"),
+        ("skip", "this server does not support INFO commandstats"),
+        ("skip", "this server does not support CLIENT LIST"),
     ]

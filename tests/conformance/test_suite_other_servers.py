@@ -95,7 +95,7 @@ def test_missing_acl_permission_is_reported_before_any_scenario_runs(
     done = patient_cli("conformance", limited(server, *rights))
     assert (done.returncode, done.stdout) == (1, ""), done.stderr
     message = done.stderr.splitlines()[-1]
-    assert message.startswith("echomq: this user may not do what a run does: ")
+    assert message.startswith("echomq: this user lacks a permission that the conformance suite needs: ")
     assert "ACL SETUSER mail ~emq:* ~{emq}:* &emq:* +@read +@write" in message
     assert named in message
     with server.client() as client:
@@ -113,7 +113,7 @@ def test_full_server_exits_1_without_running_scenarios(start_server: StartServer
     assert done.returncode == 1
     message = done.stderr.splitlines()[-1]
     assert message.startswith(
-        "echomq: this server is full and admits no job, so nothing can be tried on it: free memory"
+        "echomq: this server is full and accepts no new jobs, so it cannot be checked: free some memory"
     )
     if as_json:
         assert message == f"echomq: {json.loads(done.stdout)['error']}"

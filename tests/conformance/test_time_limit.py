@@ -46,7 +46,10 @@ def test_parked_consumer_scenario_times_out_when_claims_are_refused(
     monkeypatch.setattr("echomq.conformance.scenarios.client_promises._await_with_timeout", lambda _, work: work)
     with ServerUnderTest(server.url, wire=4) as target:
         (result,) = run(target, choose([name]))
-    assert (result.status, result.seen) == (ScenarioStatus.FAIL, "the consumer parks: not within 0.5 s")
+    assert (result.status, result.seen) == (
+        ScenarioStatus.FAIL,
+        "timed out after 0.5 s waiting for the consumer to become idle",
+    )
 
 
 def _calls_for_ever(scene: ScenarioQueue) -> None:
@@ -64,7 +67,7 @@ def test_scenario_over_its_time_limit_fails_and_is_stopped(
 ) -> None:
     threads = set(threading.enumerate())
     first, second = run(target, hurried_then_fine(endless))
-    assert (first.status, first.seen) == (ScenarioStatus.FAIL, "it did not finish within 0.3 s")
+    assert (first.status, first.seen) == (ScenarioStatus.FAIL, "the scenario did not finish within 0.3 s")
     assert (second.name, second.status) == ("fine", ScenarioStatus.OK)
     wait_until(lambda: set(threading.enumerate()) <= threads, what="the end of the scenarios' threads")
     with server.client() as client:
@@ -80,7 +83,7 @@ def test_a_scenario_that_ignores_its_time_limit_is_abandoned(
         first, second = run(target, hurried_then_fine(lambda _: deaf.wait()))
     finally:
         deaf.set()
-    assert (first.status, first.seen) == (ScenarioStatus.FAIL, "it did not finish within 0.3 s")
+    assert (first.status, first.seen) == (ScenarioStatus.FAIL, "the scenario did not finish within 0.3 s")
     assert second.status is ScenarioStatus.OK
 
 
@@ -104,14 +107,14 @@ def test_failed_key_cleanup_is_reported_without_hiding_results_or_ending_the_run
     with server.client() as client:
         for key in ours(client):
             client.execute("DEL", key)
-    denied = "its keys could not be deleted: "
+    denied = "could not delete the test keys: "
     assert [(result.name, result.status) for result in results] == [
         ("odd", ScenarioStatus.FAIL),
         ("wrong", ScenarioStatus.FAIL),
         ("cleaning", ScenarioStatus.FAIL),
     ]
     assert results[0].seen.startswith(denied)
-    assert results[1].seen.startswith(f"it: 1 instead of 2; {denied}")
+    assert results[1].seen.startswith(f"it: expected 2, got 1; {denied}")
     assert results[2].seen.startswith(denied)
     assert "'unlink'" in results[2].seen
 
@@ -122,7 +125,7 @@ def test_scenario_denied_by_acl_is_skipped_with_a_reason(start_server: StartServ
         asking = [act(lambda scene: scene.hash(scene.keys.gactive)), act(lambda scene: scene.raw("PING"))]
         results = list(run(target, asking))
     assert [result.status for result in results] == [ScenarioStatus.SKIP, ScenarioStatus.OK]
-    assert "this user may not do it (NOPERM" in results[0].seen
+    assert "this user lacks a required permission (NOPERM" in results[0].seen
 
 
 def test_keys_of_several_queues_are_deleted_queue_by_queue(server: Server, target: ServerUnderTest) -> None:

@@ -130,9 +130,9 @@ def breaches(snapshot: Snapshot) -> list[str]:
     out += _rule_breaches(snapshot) + _memo_breaches(snapshot)
     out += [f"{job_id} is in only one of completed and completed:ends" for job_id in snapshot.half_listed]
     if len(snapshot.wake) > MAX_WAKES:
-        out.append(f"wake holds {len(snapshot.wake)} tokens, more than {MAX_WAKES}")
+        out.append(f"the wake list holds {len(snapshot.wake)} tokens, more than {MAX_WAKES}")
     if set(snapshot.wake) - {b"1"}:
-        out.append(f"wake holds something that is no token: {set(snapshot.wake) - {b'1'}!r}")
+        out.append(f"the wake list holds values that are not tokens: {set(snapshot.wake) - {b'1'}!r}")
     return out
 
 
@@ -154,19 +154,19 @@ def _place_breaches(snapshot: Snapshot) -> list[str]:
     for job_id, found in sorted(places.items()):
         names = ", ".join(name for name, _ in found)
         if len(found) > 1:
-            out.append(f"{job_id} is in {len(found)} places: {names}")
+            out.append(f"{job_id} is in {len(found)} sets: {names}")
         row = snapshot.rows.get(job_id)
         if row is None:
-            out.append(f"{job_id} is in {names} and has no row")
+            out.append(f"{job_id} is in {names} but has no row")
         elif row.get("state") != found[0][1]:
-            out.append(f"{job_id} is in {names}, its row says {row.get('state')!r}")
+            out.append(f"{job_id} is in {names}, but the state in its row is {row.get('state')!r}")
         elif found[0][0] == "pending" and "group" in row:
-            out.append(f"{job_id} belongs to lane {row['group']!r} and lies in flat pending")
+            out.append(f"{job_id} belongs to lane {row['group']!r} but is in the pending set for jobs without a lane")
         elif found[0][0].startswith("lane ") and row.get("group", b"").decode() != found[0][0][5:]:
-            out.append(f"{job_id} lies in {names}, its row says group {row.get('group')!r}")
+            out.append(f"{job_id} is in {names}, but the group in its row is {row.get('group')!r}")
     for job_id, row in sorted(snapshot.rows.items()):
         if job_id not in places and row.get("state") != HELD:
-            out.append(f"{job_id} is in no place, its row says {row.get('state')!r}")
+            out.append(f"{job_id} is not in any set, but the state in its row is {row.get('state')!r}")
     return out
 
 
@@ -190,9 +190,9 @@ def _score_breaches(snapshot: Snapshot) -> list[str]:
 
 def _count_breaches(snapshot: Snapshot) -> list[str]:
     rows = sorted(snapshot.rows.items())
-    out = [f"{job_id} has no attempts" for job_id, row in rows if "attempts" not in row]
+    out = [f"{job_id} has no attempts field" for job_id, row in rows if "attempts" not in row]
     out += [
-        f"{job_id} has {name} {row[name]!r}, not a canonical count"
+        f"{job_id} has {name} {row[name]!r}, which is not a plain non-negative integer"
         for job_id, row in rows
         for name in ("attempts", "failures", "stalled")
         if name in row and not _COUNT.fullmatch(row[name])
@@ -204,12 +204,18 @@ def _memo_breaches(snapshot: Snapshot) -> list[str]:
     out: list[str] = []
     for job_id, row in sorted(snapshot.rows.items()):
         entries = {name: _ENTRY.match(stored) for name, stored in row.items() if name.startswith("m:")}
-        out += [f"{job_id} has {name} without its time" for name, stamp in entries.items() if stamp is None]
+        out += [
+            f"{job_id} has the memo entry {name} without a timestamp"
+            for name, stamp in entries.items()
+            if stamp is None
+        ]
         size = sum(len(row[name]) - stamp.end() for name, stamp in entries.items() if stamp)
         if row.get("memo_size", b"0") != b"%d" % size:
-            out.append(f"{job_id} has memo_size {row.get('memo_size')!r}, and {size} bytes of values")
+            out.append(f"{job_id} has memo_size {row.get('memo_size')!r}, but its values take {size} bytes")
         if "waits" in row and row["waits"] != row.get("reached"):
-            out.append(f"{job_id} waits for {row['waits']!r}, and has reached {row.get('reached')!r}")
+            out.append(
+                f"{job_id} waits for {row['waits']!r}, but the last wait that it reached is {row.get('reached')!r}"
+            )
     return out
 
 
@@ -217,12 +223,12 @@ def _rule_breaches(snapshot: Snapshot) -> list[str]:
     lanes_with_rules = {name.partition(":")[0] for name in snapshot.rules}
     in_use = {row["group"].decode(errors="replace") for row in snapshot.rows.values() if "group" in row}
     unlisted = sorted((lanes_with_rules | snapshot.resting.keys()) - snapshot.glimit.keys())
-    out = [f"lane {group} has a rule or rests, and is not in glimit" for group in unlisted]
+    out = [f"lane {group} has a rule or is in the resting set, but is not in glimit" for group in unlisted]
     for group in sorted(lanes_with_rules):
         if group in snapshot.rules and group not in in_use:
-            out.append(f"lane {group} has the rule of a send, and no job")
+            out.append(f"lane {group} has a rule set by a send, but no jobs")
         if f"{group}:pause" in snapshot.rules and group not in snapshot.resting:
-            out.append(f"lane {group} has a pause with an end, and does not rest")
+            out.append(f"lane {group} has a timed pause, but is not in the resting set")
         awaited, waits, _ = snapshot.rules.get(f"{group}:pause", b"").decode(errors="replace").partition(" ")
         if waits and awaited not in snapshot.lanes.get(group, ()):
             out.append(f"lane {group} waits for {awaited}, which is not pending in it")
@@ -242,7 +248,7 @@ def _lane_breaches(snapshot: Snapshot) -> list[str]:
     for group in sorted(set(active) | set(snapshot.gactive)):
         stored = snapshot.gactive.get(group)
         if stored != (b"%d" % active[group] if active[group] else None):
-            out.append(f"gactive of {group} is {stored!r}, {active[group]} of its jobs are active")
+            out.append(f"gactive of {group} is {stored!r}, but {active[group]} of its jobs are active")
     serviceable = {
         group
         for group, members in snapshot.lanes.items()
@@ -255,6 +261,6 @@ def _lane_breaches(snapshot: Snapshot) -> list[str]:
     for group, times in sorted(entries.items()):
         if times > 1:
             out.append(f"lane {group} is on the ring {times} times")
-    out += [f"lane {group} is on the ring and cannot be served" for group in set(entries) - serviceable]
-    out += [f"lane {group} can be served and is not on the ring" for group in serviceable - set(snapshot.ring)]
+    out += [f"lane {group} is on the ring but cannot be served" for group in set(entries) - serviceable]
+    out += [f"lane {group} can be served but is not on the ring" for group in serviceable - set(snapshot.ring)]
     return out

@@ -21,5 +21,5 @@ def skip_if_denied() -> Generator[None, None, None]:
         yield
     except ServerError as error:
         if is_denied(error):
-            raise NotSupportedError(f"this user may not do it ({error.reply})") from error
+            raise NotSupportedError(f"this user lacks a required permission ({error.reply})") from error
         raise

@@ -28,15 +28,17 @@ def check(scene: ScenarioQueue) -> None:
                 probe()
             except ServerFullError as error:
                 raise ServerFullError(
-                    f"this server is full and admits no job, so nothing can be tried on it: free memory or raise its "
-                    f"maxmemory, then run again ({error.reply})",
+                    "this server is full and accepts no new jobs, so it cannot be checked: free some memory or "
+                    f"increase its maxmemory, then try again ({error.reply})",
                     reply=error.reply,
                 ) from error
             except ServerError as error:
                 if is_denied(error):
                     has_advice = refusal_of(error) is Refusal.NATIVE_DENIED
                     message = str(error) if has_advice else f"{error.reply}{scene.target.advice()}"
-                    raise ServerRefusedError(f"this user may not do what a run does: {message}") from error
+                    raise ServerRefusedError(
+                        f"this user lacks a permission that the conformance suite needs: {message}"
+                    ) from error
             except WireError:
                 raise
             except Exception:  # noqa: BLE001, S112  (the scenarios report unreadable replies)

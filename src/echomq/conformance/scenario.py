@@ -95,6 +95,6 @@ def choose(names: Sequence[str]) -> tuple[Scenario, ...]:
     for name in names:
         if name not in known:
             close = get_close_matches(name, known, n=3, cutoff=0.4)
-            hint = f"the nearest: {', '.join(close)}" if close else f"there are {len(known)}, such as claim"
+            hint = f"nearest: {', '.join(close)}" if close else f"there are {len(known)} scenarios, such as claim"
             raise InvalidInputError(f"no scenario is named {name!r}; {hint}")
     return tuple(registered for registered in known.values() if not names or registered.name in names)

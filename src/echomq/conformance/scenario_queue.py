@@ -58,7 +58,7 @@ class ScenarioQueue(QueueReader):
 
         def run_before_deadline(call: Call[Any]) -> Any:
             if time.monotonic() > end:
-                raise ContractBrokenError(f"{call.verb} was not done after {PLAN_S:g} s of calls")
+                raise ContractBrokenError(f"{call.verb} was still making calls after {PLAN_S:g} s")
             return self._run_call(call)
 
         return run_plan_blocking(work, run_before_deadline)
@@ -67,7 +67,7 @@ class ScenarioQueue(QueueReader):
         """Advance a plan that makes one call at a time, and return that call without running it."""
         call = plan.send(answer)
         if not isinstance(call, Call):
-            raise TypeError("the plan makes several calls at once")
+            raise TypeError("the plan makes several calls at once, but a single call was expected")
         return call
 
     def outcome(self, work: Call[T] | Plan[T]) -> T | ServerError:
@@ -180,7 +180,7 @@ class ScenarioQueue(QueueReader):
     def _rescore(self, key: str, job_ids: Iterable[str]) -> None:
         for i, job_id in enumerate(job_ids):
             if self.raw("ZADD", key, "XX", "CH", PAST + i, job_id) != 1:
-                raise ContractBrokenError(f"{job_id} is not in {key}, where it has to be")
+                raise ContractBrokenError(f"{job_id} is missing from {key}")
 
     def clear_wakes(self) -> None:
         self.raw("DEL", self.keys.wake)
@@ -189,21 +189,21 @@ class ScenarioQueue(QueueReader):
 
     def expect(self, what: str, seen: T, wanted: T) -> None:
         if seen != wanted:
-            raise ContractBrokenError(f"{what}: {_short_repr(seen)} instead of {_short_repr(wanted)}")
+            raise ContractBrokenError(f"{what}: expected {_short_repr(wanted)}, got {_short_repr(seen)}")
 
     def expect_between(self, what: str, seen: int | None, least: int, most: int) -> None:
         """Check that `least <= seen <= most`."""
         if seen is None or not least <= seen <= most:
-            raise ContractBrokenError(f"{what}: {seen} instead of {least} to {most}")
+            raise ContractBrokenError(f"{what}: expected {least} to {most}, got {seen}")
 
     def expect_refused(self, work: Call[Any] | Plan[Any], wanted: str) -> None:
         """Check that the server refuses the call or plan with this message and writes nothing to this queue."""
         verb = work.verb if isinstance(work, Call) else "a plan"
-        with self.expect_unchanged(f"{verb}, refused"):
+        with self.expect_unchanged(f"a refused call of {verb}"):
             outcome = self.outcome(work)
             if not isinstance(outcome, ServerError):
-                raise ContractBrokenError(f"{verb} answered {_short_repr(outcome)} instead of {wanted!r}")
-            self.expect(f"the refusal of {verb}", outcome.reply, wanted)
+                raise ContractBrokenError(f"{verb} returned {_short_repr(outcome)} instead of the error {wanted!r}")
+            self.expect(f"the error from {verb}", outcome.reply, wanted)
 
     @contextmanager
     def expect_unchanged(self, what: str) -> Generator[None, None, None]:
@@ -212,25 +212,25 @@ class ScenarioQueue(QueueReader):
         yield
         after = self.dump()
         if changed := sorted(key for key in {*before, *after} if before.get(key) != after.get(key)):
-            raise ContractBrokenError(f"{what}: it wrote {', '.join(changed)} but must write nothing")
+            raise ContractBrokenError(f"{what} must not write anything, but changed {', '.join(changed)}")
 
     def expect_state(self, job_id: str, state: str, place: str) -> None:
         """Check that the job has this state and is only in the set `place`, or in no set if `place` is empty."""
         self.expect(f"the state of {job_id}", self.field(job_id, "state"), state.encode())
-        self.expect(f"the places of {job_id}", self.places(job_id), [place] if place else [])
+        self.expect(f"the sets that contain {job_id}", self.places(job_id), [place] if place else [])
 
     def until(self, what: str, condition: Callable[[], object]) -> None:
         """Wait up to `WAIT_S` for `condition()` to be true."""
         end = time.monotonic() + WAIT_S
         while not condition():
             if time.monotonic() > end:
-                raise ContractBrokenError(f"{what}: not within {WAIT_S:g} s")
+                raise ContractBrokenError(f"timed out after {WAIT_S:g} s waiting for {what}")
             time.sleep(0.002)  # poll the condition
 
     def require_command(self, command: str, what: str) -> None:
         """Skip the scenario unless the server has this command."""
         if not self.target.has_command(command):
-            raise NotSupportedError(f"this server has no {what} ({command})")
+            raise NotSupportedError(f"this server does not support {what} ({command})")
 
     # Methods that delete the scenario's keys afterwards
 

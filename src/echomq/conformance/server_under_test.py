@@ -131,7 +131,7 @@ class ServerUnderTest:
                 return self.conn.run(replace(raw(*command), home=home))
         except ServerError as error:
             if refusal_of(error) in UNKNOWN:
-                raise NotSupportedError(f"this server has no {command[0]!s} {command[1]!s}") from error
+                raise NotSupportedError(f"this server does not support {command[0]!s} {command[1]!s}") from error
             raise
 
     def has_command(self, command: str) -> bool:

@@ -63,7 +63,7 @@ def _cleanup_error(target: ServerUnderTest, clean: Callable[[], None]) -> str:
     try:
         clean()
     except EchoMQError as error:
-        return f"its keys could not be deleted: {error}"
+        return f"could not delete the test keys: {error}"
     return ""
 
 
@@ -77,7 +77,7 @@ def _run_scenario(target: ServerUnderTest, scenario: Scenario) -> ScenarioResult
         if not scenario.strays:
             found = [breach for queue in scene.with_neighbours() for breach in invariants.breaches_in_queue(queue)]
             if found:
-                raise ContractBrokenError("afterwards " + "; ".join(found[:3]))
+                raise ContractBrokenError("the scenario left inconsistent data: " + "; ".join(found[:3]))
 
     try:
         with skip_if_denied():
@@ -91,7 +91,7 @@ def _run_scenario(target: ServerUnderTest, scenario: Scenario) -> ScenarioResult
             raise
         status, seen = ScenarioStatus.FAIL, f"{type(error).__name__}: {error}"
     except Exception as error:  # noqa: BLE001  (a broken server's reply can raise anything)
-        status, seen = ScenarioStatus.FAIL, f"the reply cannot be read: {type(error).__name__}: {error}"
+        status, seen = ScenarioStatus.FAIL, f"could not parse the server's reply: {type(error).__name__}: {error}"
     finally:
         cleanup_error = _cleanup_error(target, scene.clear)
     if cleanup_error:

@@ -90,6 +90,6 @@ def run_within(limit: TimeLimit, seconds: float, act: Callable[[], None]) -> Non
             limit.end()
             ended.wait(GRACE_S if thread.ident else 0)
     if not in_time:
-        raise ContractBrokenError(f"it did not finish within {seconds:g} s")
+        raise ContractBrokenError(f"the scenario did not finish within {seconds:g} s")
     if raised:
         raise raised[0]

@@ -45,11 +45,11 @@ def _populate_queue(scene: ScenarioQueue) -> None:
 
 
 @scenario(
-    "audit_sound", "The audit finds nothing wrong with a queue that has jobs in every state, put there by our verbs."
+    "audit_sound", "The audit finds no problems in a queue that has jobs in every state, all written by this client."
 )
 def _audit_consistent_queue(scene: ScenarioQueue) -> None:
     _populate_queue(scene)
-    scene.expect("the breaches", scene.run(audit(scene.queue)), ())
+    scene.expect("the problems found by the audit", scene.run(audit(scene.queue)), ())
 
 
 @scenario(
@@ -67,27 +67,27 @@ def _audit(scene: ScenarioQueue) -> None:
     scene.raw("HSET", scene.keys.gactive, group, "7")
     scene.raw("RPUSH", scene.keys.ring, idle)
     scene.raw("LPUSH", scene.keys.wake, *(["1"] * 65))
-    with scene.expect_unchanged("an audit that was not asked to mend"):
+    with scene.expect_unchanged("an audit without repair"):
         found = scene.run(audit(scene.queue))
-    scene.expect("wake is named", any("wake" in breach.what for breach in found), True)
+    scene.expect("whether the audit reported the wake list", any("wake" in breach.what for breach in found), True)
     scene.clear_wakes()
     subjects = {breach.subject for breach in found}
-    scene.expect("the jobs named", subjects - {scene.queue}, {ghost, stray, twice, wrong})
+    scene.expect("the jobs reported by the audit", subjects - {scene.queue}, {ghost, stray, twice, wrong})
     queue_breaches = [breach.what for breach in found if breach.subject == scene.queue]
     scene.expect(
-        "the lanes named",
+        "the lanes reported by the audit",
         {lane for lane in (group, idle) if any(lane in text for text in queue_breaches)},
         {group, idle},
     )
     scene.run(audit(scene.queue, mend=True))
     remaining = {breach.subject for breach in scene.run(audit(scene.queue))}
-    scene.expect("named after mending", remaining, {ghost, stray, twice, wrong})
-    scene.expect("gactive and ring", (scene.hash(scene.keys.gactive), scene.ring()), ({group: b"1"}, [group]))
+    scene.expect("the jobs still reported after the repair", remaining, {ghost, stray, twice, wrong})
+    scene.expect("gactive and the lane ring", (scene.hash(scene.keys.gactive), scene.ring()), ({group: b"1"}, [group]))
     scene.raw("ZREM", scene.keys.dead, ghost)
     scene.raw("DEL", scene.row_key(stray))
     scene.raw("ZREM", scene.keys.schedule, twice)
     scene.raw("HSET", scene.row_key(wrong), "state", "pending")
-    scene.expect("named in the end", scene.run(audit(scene.queue)), ())
+    scene.expect("the problems found by the final audit", scene.run(audit(scene.queue)), ())
 
 
 @scenario("audit_held", "The audit reports a parent that waits for more children than exist in any queue.")
@@ -96,14 +96,18 @@ def _audit_waiting_parent(scene: ScenarioQueue) -> None:
     (near, far), parent = (scene.mint(), other.mint()), scene.mint()
     children = (Node(scene.queue, near, b"c"), Node(other.queue, far, b"c"))
     scene.run(flows.add(Node(scene.queue, parent, b"p", children)))
-    scene.expect("the breaches of a sound flow", scene.run(audit(scene.queue)), ())
+    scene.expect("the problems found in a valid flow", scene.run(audit(scene.queue)), ())
     other.claim()
     other.run(jobs.complete(other.queue, far, 1))
-    scene.expect("the breaches while a signal is on its way", scene.run(audit(scene.queue)), ())
+    scene.expect("the problems found while a notice is undelivered", scene.run(audit(scene.queue)), ())
     other.raw("DEL", other.keys.outbox)
-    scene.expect("who waits for a lost one", [breach.subject for breach in scene.run(audit(scene.queue))], [parent])
+    scene.expect(
+        "the parents reported after a notice is lost",
+        [breach.subject for breach in scene.run(audit(scene.queue))],
+        [parent],
+    )
     scene.run(admin.remove_job(scene.queue, parent))
-    scene.expect("the breaches without it", scene.run(audit(scene.queue)), ())
+    scene.expect("the problems found once that parent is removed", scene.run(audit(scene.queue)), ())
 
 
 @scenario("registry", "Verbs write only keys that the protocol lists, all with the queue's hash tag.")
@@ -130,8 +134,10 @@ def _registry(scene: ScenarioQueue) -> None:
     scene.run(jobs.complete_many(scene.queue, [(job.id, job.token) for job in claims]))
     scene.run(audit(scene.queue))
     names = [key.removeprefix(scene.keys.base) for key in scene.target.scan(scene.keys.base)]
-    scene.expect("keys beside the registry", [name for name in names if not _REGISTRY.fullmatch(name)], [])
-    scene.expect("keys that the scenario did not track", set(names) - set(scene.existing_keys()), set[str]())
+    scene.expect(
+        "the keys that the protocol does not list", [name for name in names if not _REGISTRY.fullmatch(name)], []
+    )
+    scene.expect("the keys that the scenario did not track", set(names) - set(scene.existing_keys()), set[str]())
 
 
 @scenario("own_keys", "A script's first key names its queue; an invalid one is refused and nothing is written.")
@@ -140,7 +146,7 @@ def _own_keys(scene: ScenarioQueue) -> None:
     call = jobs.enqueue(scene.queue, job_id, b"p")
     for base in ("emq:", "emq:{}:", f"other:{{{scene.queue}}}:"):
         names = tuple(key.replace(scene.keys.base, base) for key in call.keys)
-        with scene.expect_unchanged(f"keys under {base}, refused"):
+        with scene.expect_unchanged(f"a refused call with keys under {base}"):
             try:
                 answer = scene.target.conn.run(replace(call, keys=names))
             except ServerError as error:
@@ -148,8 +154,8 @@ def _own_keys(scene: ScenarioQueue) -> None:
                 # different hash slots. Such a refusal also passes the scenario.
                 if not (is_denied(error) or refusal_of(error) is Refusal.CROSS_SLOT):
                     wanted = "ERR EMQ.ENQUEUE first key must begin with emq:{queue}:"
-                    scene.expect(f"the refusal under {base}", error.reply, wanted)
+                    scene.expect(f"the error for keys under {base}", error.reply, wanted)
             else:
-                raise ContractBrokenError(f"keys under {base}: it answered {answer!r} instead of a refusal")
+                raise ContractBrokenError(f"keys under {base}: expected an error, got {answer!r}")
         with suppress(NotSupportedError):  # if the user may not read these keys, the script cannot have written them
-            scene.expect(f"keys under {base}", [name for name in names if scene.raw("EXISTS", name)], [])
+            scene.expect(f"the keys written under {base}", [name for name in names if scene.raw("EXISTS", name)], [])

@@ -18,19 +18,21 @@ def _claim(scene: ScenarioQueue) -> None:
     first, second = scene.jobs(2, b"body")
     before = scene.now_ms()
     claimed = scene.run(jobs.claim(scene.queue))
-    scene.expect("the claim", claimed, Claimed(first, b"body", 1, 0, 0))
-    scene.expect("the row", scene.row(first), {"state": b"active", "attempts": b"1", "payload": b"body"})
+    scene.expect("the reply to a claim", claimed, Claimed(first, b"body", 1, 0, 0))
+    scene.expect("the job's row", scene.row(first), {"state": b"active", "attempts": b"1", "payload": b"body"})
     scene.expect_state(first, "active", "active")
-    scene.expect_between("the deadline", scene.score("active", first), before + LEASE_MS, scene.now_ms() + LEASE_MS)
-    scene.expect("pending", scene.members(scene.keys.pending), [second])
+    scene.expect_between(
+        "the lease deadline", scene.score("active", first), before + LEASE_MS, scene.now_ms() + LEASE_MS
+    )
+    scene.expect("the pending set", scene.members(scene.keys.pending), [second])
 
 
 @scenario("claim_empty", "A claim on an empty queue returns nothing and creates no key.")
 def _claim_empty(scene: ScenarioQueue) -> None:
-    scene.expect("the claim", scene.run(jobs.claim(scene.queue)), None)
+    scene.expect("the reply to a claim", scene.run(jobs.claim(scene.queue)), None)
     scene.expect("the lane claim", scene.run(lanes.claim(scene.queue)), None)
-    scene.expect("the claim of 10", scene.run(jobs.claim_many(scene.queue, 10)).jobs, ())
-    scene.expect("the keys", scene.existing_keys(), [])
+    scene.expect("the reply to a claim of 10 jobs", scene.run(jobs.claim_many(scene.queue, 10)).jobs, ())
+    scene.expect("the queue's keys", scene.existing_keys(), [])
 
 
 @scenario("claim_ghost", "A claim drops an id without a row, creates nothing for it, and takes the next.", strays=True)
@@ -40,20 +42,20 @@ def _claim_ghost(scene: ScenarioQueue) -> None:
         scene.raw("ZADD", scene.keys.pending, 0, ghost)
     real = scene.job()
     scene.expect("the claimed id", scene.claim().id, real)
-    scene.expect("pending", scene.members(scene.keys.pending), [])
-    scene.expect("the ghosts' rows", [scene.row(ghost) for ghost in ghosts], [{}, {}, {}])
+    scene.expect("the pending set", scene.members(scene.keys.pending), [])
+    scene.expect("the rows of the missing jobs", [scene.row(ghost) for ghost in ghosts], [{}, {}, {}])
     no_hash, real = scene.mint_many(2)
     scene.raw("SET", scene.row_key(no_hash), "a string")
     scene.raw("ZADD", scene.keys.pending, 0, no_hash)
     scene.run(jobs.enqueue(scene.queue, real, b"p"))
-    scene.expect("the id claimed beside a row that is no hash", scene.claim().id, real)
+    scene.expect("the id claimed after a row that is not a hash", scene.claim().id, real)
     scene.raw("DEL", scene.row_key(no_hash))
     group = scene.lane("ghost")
     in_lane = scene.job(group=group)
     scene.raw("ZADD", scene.keys.lane(group), 0, ghosts[0])
     scene.expect("the id claimed from the lane", scene.claim().id, in_lane)
-    scene.expect("the lane", scene.members(scene.keys.lane(group)), [])
-    scene.expect("the ghost's row", scene.row(ghosts[0]), {})
+    scene.expect("the jobs in the lane", scene.members(scene.keys.lane(group)), [])
+    scene.expect("the row of a missing job", scene.row(ghosts[0]), {})
 
 
 @scenario("ghosts_elsewhere", "Any verb that finds an id without a row drops it and creates nothing.", strays=True)
@@ -62,13 +64,13 @@ def _ghosts(scene: ScenarioQueue) -> None:
     for verb, call in (("sweep", jobs.sweep(scene.queue, max_stalled=1)), ("reap", jobs.reap(scene.queue))):
         scene.raw("ZADD", scene.keys.active, 1_000, ghost)
         scene.run(call)
-        scene.expect(f"what {verb} leaves", scene.existing_keys(), [])
+        scene.expect(f"the keys left by {verb}", scene.existing_keys(), [])
     scene.raw("ZADD", scene.keys.active, scene.now_ms() + LEASE_MS, ghost)
     scene.run(jobs.complete(scene.queue, ghost, 1))
-    scene.expect("what complete leaves", scene.existing_keys(), [])
+    scene.expect("the keys left by complete", scene.existing_keys(), [])
     scene.raw("ZADD", scene.keys.active, scene.now_ms() + LEASE_MS, ghost)
     scene.run(jobs.extend(scene.queue, ghost, 1))
-    scene.expect("what extend leaves", scene.existing_keys(), [])
+    scene.expect("the keys left by extend", scene.existing_keys(), [])
 
 
 @scenario("claim_payload", "A row without a payload never reaches a handler.")
@@ -76,11 +78,11 @@ def _claim_payload(scene: ScenarioQueue) -> None:
     empty, whole = scene.jobs(2)
     scene.raw("HDEL", scene.row_key(empty), "payload")
     scene.expect("the claimed id", scene.claim().id, whole)
-    scene.expect("the place of the other", "active" in scene.places(empty), False)
-    scene.expect("another claim", scene.run(jobs.claim(scene.queue)), None)
+    scene.expect("whether the job without a payload is active", "active" in scene.places(empty), False)
+    scene.expect("the reply to another claim", scene.run(jobs.claim(scene.queue)), None)
 
 
-@scenario("claim_batch", "A claim of n equals n single claims in sequence, under one deadline.")
+@scenario("claim_batch", "Claiming n jobs at once has the same effect as n single claims, but with one lease deadline.")
 def _claim_batch(scene: ScenarioQueue) -> None:
     other = scene.neighbour()
     seen: list[list[tuple[str, str | None]]] = []
@@ -95,14 +97,20 @@ def _claim_batch(scene: ScenarioQueue) -> None:
                 *current.run(jobs.claim_many(current.queue, 7)).jobs,
                 *current.run(jobs.claim_many(current.queue, 9)).jobs,
             ]
-            scene.expect("distinct deadlines", len(set(current.zset(current.keys.active).values())) <= 2, True)
+            scene.expect(
+                "whether the claimed jobs share their deadlines",
+                len(set(current.zset(current.keys.active).values())) <= 2,
+                True,
+            )
         else:
             batch = [current.claim() for _ in range(13)]
         seen.append([(names[job.id], job.group) for job in batch])
-    scene.expect("the batch beside single claims", seen[0], seen[1])
+    scene.expect("the result of a batch claim, compared with single claims", seen[0], seen[1])
 
 
-@scenario("turn", "Flat work and lanes alternate on the server: with L lanes, none waits for more than L other claims.")
+@scenario(
+    "turn", "Jobs without a lane alternate with the lanes: with L lanes, none waits for more than L other claims."
+)
 def _turn(scene: ScenarioQueue) -> None:
     names = {scene.lane(text): text for text in ("a", "b", "c")}
     for group in names:
@@ -112,4 +120,4 @@ def _turn(scene: ScenarioQueue) -> None:
     for source in ("a", "b", "c", "flat"):
         turns = [-1, *(i for i, served_source in enumerate(served) if served_source == source)]
         gaps = [later - earlier for earlier, later in pairwise(turns)]
-        scene.expect_between(f"claims until the turn of {source} came again, in {served}", max(gaps), 1, 4)
+        scene.expect_between(f"the number of claims between two turns of {source} in {served}", max(gaps), 1, 4)

@@ -37,14 +37,14 @@ def _node_replaced(scene: ScenarioQueue) -> None:
     try:
         taken.append(renew())
         scene.raw("PEXPIRE", taken[0], LEASE_MS // 2)
-        scene.expect("the node, renewed", renew(), taken[0])
-        scene.expect_between("its PTTL", scene.raw("PTTL", taken[0]), LEASE_MS // 2 + 1, LEASE_MS)
+        scene.expect("the node after its lease is renewed", renew(), taken[0])
+        scene.expect_between("the node lease's PTTL", scene.raw("PTTL", taken[0]), LEASE_MS // 2 + 1, LEASE_MS)
         scene.raw("SET", taken[0], "another's", "PX", LEASE_MS)
         taken.append(renew())
         if taken[1] == taken[0]:
-            raise ContractBrokenError(f"{taken[0]} is held although another has it")
-        scene.expect("the node in the minter", f"{NODE_PREFIX}{minter.node}", taken[1])
-        scene.expect("what the new holder has written", scene.raw("GET", taken[0]), b"another's")
+            raise ContractBrokenError(f"{taken[0]} is still in use although another client holds its lease")
+        scene.expect("the node used by the id generator", f"{NODE_PREFIX}{minter.node}", taken[1])
+        scene.expect("the value written by the node's new holder", scene.raw("GET", taken[0]), b"another's")
     finally:
         run_plan_blocking(lease.give_back(), scene.target.conn.run)
         scene.target.delete(taken[:1])
@@ -67,7 +67,7 @@ async def _await_with_timeout(description: str, work: Awaitable[None]) -> None:
         async with asyncio.timeout(WAIT_S):
             await work
     except TimeoutError:
-        raise ContractBrokenError(f"{description}: not within {WAIT_S:g} s") from None
+        raise ContractBrokenError(f"timed out after {WAIT_S:g} s waiting for {description}") from None
 
 
 @asynccontextmanager
@@ -78,32 +78,32 @@ async def _consuming(
         return handler(job)
 
     consumer = Consumer(scene.target.connection_factory(), scene.queue, handle, watch=Telemetry(), **options)
-    await _await_with_timeout("a consumer starts", consumer.start())
+    await _await_with_timeout("the consumer to start", consumer.start())
     try:
         yield consumer
     finally:
-        await _await_with_timeout("a consumer stops", consumer.stop(0))
+        await _await_with_timeout("the consumer to stop", consumer.stop(0))
 
 
 async def _wait_until(description: str, condition: Callable[[], object]) -> None:
     end = time.monotonic() + WAIT_S
     while not condition():
         if time.monotonic() > end:
-            raise ContractBrokenError(f"{description}: not within {WAIT_S:g} s")
+            raise ContractBrokenError(f"timed out after {WAIT_S:g} s waiting for {description}")
         await asyncio.sleep(0.002)  # poll the condition
 
 
-@scenario("parked_wakes", "An idle consumer starts a job on a wake or at its run-at, long before its next poll.")
+@scenario("parked_wakes", "An idle consumer starts a job on a wake or at its due time, long before its next poll.")
 def _parked_wakes(scene: ScenarioQueue) -> None:
     seen: list[str] = []
 
     async def consume() -> None:
         async with _consuming(scene, lambda job: seen.append(job.id), beat_ms=FAR_MS) as consumer:
-            await _wait_until("the consumer parks", lambda: consumer.parked.count)
+            await _wait_until("the consumer to become idle", lambda: consumer.parked.count)
             at_once = scene.job()
-            await _wait_until("a job with a wake is started", lambda: seen == [at_once])
+            await _wait_until("a job with a wake to start", lambda: seen == [at_once])
             later = scene.scheduled_job(delay_ms=_SHORT_MS)
-            await _wait_until("a job is started at its run-at", lambda: seen == [at_once, later])
+            await _wait_until("a job to start at its due time", lambda: seen == [at_once, later])
 
     _run_silently(scene, consume())
 
@@ -114,11 +114,11 @@ def _parked_beats(scene: ScenarioQueue) -> None:
 
     async def consume() -> None:
         async with _consuming(scene, lambda job: seen.append(job.id), beat_ms=_SHORT_MS) as consumer:
-            await _wait_until("the consumer parks", lambda: consumer.parked.count)
+            await _wait_until("the consumer to become idle", lambda: consumer.parked.count)
             job_id = scene.mint()
             scene.raw("HSET", scene.row_key(job_id), "state", "pending", "attempts", "0", "payload", "p")
             scene.raw("ZADD", scene.keys.pending, 0, job_id)
-            await _wait_until("a job without a wake is started", lambda: seen == [job_id])
+            await _wait_until("a job without a wake to start", lambda: seen == [job_id])
 
     _run_silently(scene, consume())
 
@@ -135,15 +135,15 @@ def _loops_sweep(scene: ScenarioQueue) -> None:
         async with _consuming(
             scene, lambda job: seen.append((job.id, job.stalled)), beat_ms=_SHORT_MS, max_stalled=cap
         ):
-            await _wait_until(f"a lapse under a cap of {cap} is recovered", ended)
+            await _wait_until(f"an expired lease to be recovered with a stall limit of {cap}", ended)
 
     _run_silently(scene, consume(2, lambda: seen))
-    scene.expect("the claim after one lapse", seen, [(first, 1)])
+    scene.expect("the claim after one expired lease", seen, [(first, 1)])
     second = scene.active_job().id
     scene.expire_leases(second)
     _run_silently(scene, consume(1, lambda: scene.score("dead", second) is not None))
     scene.expect_state(second, "dead", "dead")
-    scene.expect("its error", scene.field(second, "last_error"), b"stalled")
+    scene.expect("the job's last error", scene.field(second, "last_error"), b"stalled")
 
 
 @scenario("budget", "Only failures count towards max_attempts; delays and expired leases do not.")
@@ -159,9 +159,9 @@ def _budget(scene: ScenarioQueue) -> None:
     async def consume() -> None:
         options = {"max_attempts": 2, "retry_delay": Fixed(0), "beat_ms": _SHORT_MS}
         async with _consuming(scene, handler, **options):
-            await _wait_until("it is dead", lambda: scene.score("dead", job.id) is not None)
+            await _wait_until("the job to die", lambda: scene.score("dead", job.id) is not None)
 
     _run_silently(scene, consume())
-    scene.expect("attempts and failures at each claim", seen, [(2, 0), (3, 0), (4, 0), (5, 1)])
+    scene.expect("the attempts and failures at each claim", seen, [(2, 0), (3, 0), (4, 0), (5, 1)])
     scene.expect_state(job.id, "dead", "dead")
-    scene.expect("failures in the row", scene.field(job.id, "failures"), b"2")
+    scene.expect("the failures in the job's row", scene.field(job.id, "failures"), b"2")

@@ -22,21 +22,21 @@ def _admit(
 @scenario("dedup", "While an unfinished job holds a key, enqueueing under it writes nothing and returns that job's id.")
 def _dedup(scene: ScenarioQueue) -> None:
     first, admitted = _admit(scene, Dedup("k"), b"first")
-    scene.expect("the first verdict", admitted, Admitted(Admission.ADMITTED, first))
-    scene.expect("the key", scene.raw("GET", scene.key("de:k")), first.encode())
-    scene.expect("the row's own note", scene.field(first, "dedup"), b"k")
-    with scene.expect_unchanged("an admission under a key that is held"):
+    scene.expect("the reply to the first enqueue", admitted, Admitted(Admission.ADMITTED, first))
+    scene.expect("the deduplication key", scene.raw("GET", scene.key("de:k")), first.encode())
+    scene.expect("the dedup field in the job's row", scene.field(first, "dedup"), b"k")
+    with scene.expect_unchanged("an enqueue with a key that is held"):
         second, admitted = _admit(scene, Dedup("k"), b"second")
-        scene.expect("the second verdict", admitted, Admitted(Admission.DUPLICATE, first))
+        scene.expect("the reply to the second enqueue", admitted, Admitted(Admission.DUPLICATE, first))
     scene.claim()
     _third, admitted = _admit(scene, Dedup("k"), b"third", delay_ms=FAR_MS)
-    scene.expect("while active", admitted, Admitted(Admission.DUPLICATE, first))
-    scene.expect("the row of the second", scene.row(second), {})
+    scene.expect("the reply to an enqueue while the job is active", admitted, Admitted(Admission.DUPLICATE, first))
+    scene.expect("the second job's row", scene.row(second), {})
     other, admitted = _admit(scene, Dedup("another"))
-    scene.expect("under another key", admitted, Admitted(Admission.ADMITTED, other))
+    scene.expect("the reply to an enqueue with another key", admitted, Admitted(Admission.ADMITTED, other))
 
 
-@scenario("own_id", "An own id names one job of its queue, for as long as that has a row or a result.")
+@scenario("own_id", "An own id identifies one job in its queue, for as long as that job has a row or a result.")
 def _own_id(scene: ScenarioQueue) -> None:
     key = scene.key("id:order")
 
@@ -45,27 +45,31 @@ def _own_id(scene: ScenarioQueue) -> None:
 
     for result_ttl_ms in 0, FAR_MS:
         first = send()
-        scene.expect("the first verdict", first.verdict, Admission.ADMITTED)
-        scene.expect("the second", send(), Admitted(Admission.DUPLICATE, first.id))
+        scene.expect("the reply to the first enqueue", first.verdict, Admission.ADMITTED)
+        scene.expect("the reply to the second enqueue", send(), Admitted(Admission.DUPLICATE, first.id))
         scene.run(jobs.complete(scene.queue, first.id, scene.claim().token, result=b"r", result_ttl_ms=result_ttl_ms))
         kept = first.id if result_ttl_ms else None
-        scene.expect("who has it after the completion", scene.run(admission.holder_of(scene.queue, "order")), kept)
-        scene.expect("the key's end", scene.raw("PTTL", key) in (-1, -2), not kept)
-        scene.expect("the key", scene.raw("EXISTS", key), int(bool(kept)))
+        scene.expect(
+            "the holder of the own id after completion", scene.run(admission.holder_of(scene.queue, "order")), kept
+        )
+        scene.expect("whether the own id's key has no expiry", scene.raw("PTTL", key) in (-1, -2), not kept)
+        scene.expect("whether the own id's key exists", scene.raw("EXISTS", key), int(bool(kept)))
 
 
-@scenario("dedup_replace", "With replace, a waiting job gets the new payload, and an active one a follower.")
+@scenario(
+    "dedup_replace", "With replace, a waiting job gets the new payload, and an active job is followed by a new one."
+)
 def _dedup_replace(scene: ScenarioQueue) -> None:
     first, _ = _admit(scene, Dedup("k"), b"first")
     _admit(scene, Dedup("k", replace=True), b"second")
-    scene.expect("the payload while it waits", scene.field(first, "payload"), b"second")
+    scene.expect("the payload while the job is pending", scene.field(first, "payload"), b"second")
     token = scene.claim().token
     follower, admitted = _admit(scene, Dedup("k", replace=True), b"third")
-    scene.expect("the payload while active", scene.field(first, "payload"), b"second")
-    scene.expect("the verdict while active", admitted, Admitted(Admission.SCHEDULED, follower))
+    scene.expect("the payload while the job is active", scene.field(first, "payload"), b"second")
+    scene.expect("the reply while the job is active", admitted, Admitted(Admission.SCHEDULED, follower))
     scene.make_due(follower)
     scene.run(jobs.promote(scene.queue))
-    scene.expect("the follower while the first runs", scene.field(follower, "state"), b"scheduled")
+    scene.expect("the second job's state while the first runs", scene.field(follower, "state"), b"scheduled")
     scene.run(jobs.complete(scene.queue, first, token))
     scene.run(jobs.promote(scene.queue))
     scene.expect("the payload of the next run", scene.claim().payload, b"third")
@@ -88,9 +92,9 @@ def _dedup_freed(scene: ScenarioQueue) -> None:
     for ending, end in endings.items():
         job_id, _ = _admit(scene, Dedup("k"))
         end(job_id)
-        scene.expect(f"the key after {ending}", scene.raw("EXISTS", scene.key("de:k")), 0)
+        scene.expect(f"whether the key exists after {ending}", scene.raw("EXISTS", scene.key("de:k")), 0)
         again, admitted = _admit(scene, Dedup("k"))
-        scene.expect(f"an admission after {ending}", admitted, Admitted(Admission.ADMITTED, again))
+        scene.expect(f"the reply to an enqueue after {ending}", admitted, Admitted(Admission.ADMITTED, again))
         scene.run(admin.remove_job(scene.queue, again))
 
 
@@ -103,7 +107,7 @@ def _dedup_kept(scene: ScenarioQueue) -> None:
     scene.claim()
     scene.stall(job_id)
     _second, admitted = _admit(scene, Dedup("k"))
-    scene.expect("the verdict", admitted, Admitted(Admission.DUPLICATE, job_id))
+    scene.expect("the reply", admitted, Admitted(Admission.DUPLICATE, job_id))
 
 
 @scenario(
@@ -111,18 +115,18 @@ def _dedup_kept(scene: ScenarioQueue) -> None:
 )
 def _dedup_window(scene: ScenarioQueue) -> None:
     old, _ = _admit(scene, Dedup("k", window_ms=60_000))
-    scene.expect_between("the window", scene.raw("PTTL", scene.key("de:k")), 1, 60_000)
+    scene.expect_between("the deduplication key's PTTL", scene.raw("PTTL", scene.key("de:k")), 1, 60_000)
     scene.raw("PEXPIRE", scene.key("de:k"), 1)
-    scene.until("the window ends", lambda: not scene.raw("EXISTS", scene.key("de:k")))
+    scene.until("the deduplication key to expire", lambda: not scene.raw("EXISTS", scene.key("de:k")))
     new, admitted = _admit(scene, Dedup("k"))
-    scene.expect("the verdict", admitted, Admitted(Admission.ADMITTED, new))
+    scene.expect("the reply", admitted, Admitted(Admission.ADMITTED, new))
     scene.run(jobs.complete(scene.queue, old, scene.claim().token))
-    scene.expect("the key", scene.raw("GET", scene.key("de:k")), new.encode())
+    scene.expect("the deduplication key", scene.raw("GET", scene.key("de:k")), new.encode())
 
 
 @scenario("dedup_dead_holder", "A key that points to a dead or missing job blocks nothing.")
 def _dedup_dead(scene: ScenarioQueue) -> None:
     scene.raw("SET", scene.key("de:k"), scene.mint())
     job_id, admitted = _admit(scene, Dedup("k"))
-    scene.expect("the verdict", admitted, Admitted(Admission.ADMITTED, job_id))
-    scene.expect("the key", scene.raw("GET", scene.key("de:k")), job_id.encode())
+    scene.expect("the reply", admitted, Admitted(Admission.ADMITTED, job_id))
+    scene.expect("the deduplication key", scene.raw("GET", scene.key("de:k")), job_id.encode())

@@ -22,24 +22,26 @@ def _next_event(scene: ScenarioQueue, events: Subscription) -> dict[str, str]:
     """Return the next event, checking that it is a JSON object with string values."""
     message = events.get(WAIT_S)
     if message is None:
-        raise ContractBrokenError(f"no event within {WAIT_S:g} s")
-    scene.expect("the channel", message.channel, scene.keys.events)
+        raise ContractBrokenError(f"no event arrived within {WAIT_S:g} s")
+    scene.expect("the event's channel", message.channel, scene.keys.events)
     try:
         return msgspec.json.decode(message.data, type=dict[str, str])
     except msgspec.DecodeError as error:
-        raise ContractBrokenError(f"an event is no object of strings: {message.data!r}") from error
+        raise ContractBrokenError(f"an event is not a JSON object of strings: {message.data!r}") from error
 
 
 @scenario("update_progress", "Progress is stored in the job's row and published; without a row, neither happens.")
 def _update_progress(scene: ScenarioQueue) -> None:
     job_id, gone = scene.active_job().id, scene.mint()
     with scene.target.conn.subscribe(scene.keys.events) as events:
-        scene.expect("without a row", scene.run(admin.update_progress(scene.queue, gone, "1")), False)
-        scene.expect("the row of none", scene.row(gone), {})
-        scene.expect("with one", scene.run(admin.update_progress(scene.queue, job_id, '40% "done"')), True)
-        scene.expect("the row", scene.field(job_id, "progress"), b'40% "done"')
+        scene.expect("the reply for a missing job", scene.run(admin.update_progress(scene.queue, gone, "1")), False)
+        scene.expect("the row of a missing job", scene.row(gone), {})
+        scene.expect(
+            "the reply for an existing job", scene.run(admin.update_progress(scene.queue, job_id, '40% "done"')), True
+        )
+        scene.expect("the progress in the job's row", scene.field(job_id, "progress"), b'40% "done"')
         event = _next_event(scene, events)
-    scene.expect("the event", event, {"event": "progress", "job": job_id, "progress": '40% "done"'})
+    scene.expect("the published event", event, {"event": "progress", "job": job_id, "progress": '40% "done"'})
 
 
 @scenario("events", "Scripts publish progress and cancelled events on the queue's channel, as JSON objects of strings.")
@@ -51,7 +53,7 @@ def _events(scene: ScenarioQueue) -> None:
         scene.run(admin.cancel_job(scene.queue, running))
         seen = [_next_event(scene, events) for _ in range(3)]
     pairs = [(event["event"], event["job"]) for event in seen]
-    scene.expect("the events", pairs, [("progress", running), ("cancelled", waiting), ("cancelled", running)])
+    scene.expect("the published events", pairs, [("progress", running), ("cancelled", waiting), ("cancelled", running)])
 
 
 @scenario("results_told", "A job's id is published on the results channel when its result is stored or it is dead.")
@@ -62,10 +64,14 @@ def _results_published(scene: ScenarioQueue) -> None:
         scene.run(jobs.complete_many(scene.queue, done))
         scene.run(jobs.retry(scene.queue, dead.id, dead.token, delay_ms=0, max_attempts=0, error="no"))
         received = [messages.get(WAIT_S) for _ in range(2)]
-    scene.expect("the messages", [message and ids_in(message.data) for message in received], [[kept.id], [dead.id]])
+    scene.expect(
+        "the published messages", [message and ids_in(message.data) for message in received], [[kept.id], [dead.id]]
+    )
     found = scene.run(statuses(scene.queue, (kept.id, unkept.id, dead.id)))
-    scene.expect("what became of them", [status.state for status in found], [State.ABSENT, State.ABSENT, State.DEAD])
-    scene.expect("what they left", [status.result for status in found], [b"7", None, None])
+    scene.expect(
+        "the states of the published jobs", [status.state for status in found], [State.ABSENT, State.ABSENT, State.DEAD]
+    )
+    scene.expect("the results of the published jobs", [status.result for status in found], [b"7", None, None])
 
 
 @scenario("resubscribe", "A subscriber whose socket was killed reconnects and receives events again.")
@@ -74,13 +80,13 @@ def _resubscribe(scene: ScenarioQueue) -> None:
     job_id = scene.active_job().id
     with connector.subscribe(scene.keys.events) as events:
         scene.run(admin.update_progress(scene.queue, job_id, "before"))
-        scene.expect("before", _next_event(scene, events)["progress"], "before")
+        scene.expect("the event before the disconnect", _next_event(scene, events)["progress"], "before")
         killed = [
             scene.target.administer(home, "CLIENT", "KILL", "ID", client)
             for home in scene.target.primaries()
             for client in _subscriber_ids(scene, home)
         ]
-        scene.expect("sockets killed", killed, [1])
+        scene.expect("the number of sockets killed", killed, [1])
         received: list[str] = []
 
         def event_received() -> bool:
@@ -91,9 +97,9 @@ def _resubscribe(scene: ScenarioQueue) -> None:
                 received.append(progress)
             return bool(received)
 
-        scene.until("the channel answers again", event_received)
-        scene.expect("after", received, ["after"])
-        scene.expect("reconnects that the subscriber knows of", events.restored, 1)
+        scene.until("an event after the reconnect", event_received)
+        scene.expect("the events after the reconnect", received, ["after"])
+        scene.expect("the subscriber's count of reconnects", events.restored, 1)
 
 
 def _subscriber_ids(scene: ScenarioQueue, home: str) -> list[str]:
@@ -106,7 +112,8 @@ def _subscriber_ids(scene: ScenarioQueue, home: str) -> list[str]:
 
 
 @scenario(
-    "telemetry", "Replies alone show an observer each step: added, started, failed, delayed, retried, dead, completed."
+    "telemetry",
+    "The replies alone tell an observer about each step: added, started, failed, delayed, retried, dead, completed.",
 )
 def _telemetry(scene: ScenarioQueue) -> None:
     steps: list[tuple[str, object]] = []

@@ -26,15 +26,15 @@ def _pending(scene: ScenarioQueue) -> None:
         scene.expect_state(job_id, "pending", "lane" if group else "pending")
         for verb in ("extend", "delay", "release"):
             scene.expect_refused(by_holder(scene, job_id)[verb], f"EMQSTATE {verb} not active")
-        scene.expect("complete", scene.run(by_holder(scene, job_id)["complete"]), Completion.RETIRED)
-        scene.expect("what is left", (scene.row(job_id), scene.places(job_id)), ({}, []))
+        scene.expect("the reply to complete", scene.run(by_holder(scene, job_id)["complete"]), Completion.RETIRED)
+        scene.expect("the job's row and sets after completion", (scene.row(job_id), scene.places(job_id)), ({}, []))
         job_id = _stalled_job(scene, group)
-        scene.expect("retry", scene.run(by_holder(scene, job_id)["retry"]), RetryReply.SCHEDULED)
+        scene.expect("the reply to retry", scene.run(by_holder(scene, job_id)["retry"]), RetryReply.SCHEDULED)
         scene.expect_state(job_id, "scheduled", "schedule")
-        scene.expect("failures", scene.field(job_id, "failures"), b"1")
+        scene.expect("the job's failure count", scene.field(job_id, "failures"), b"1")
         job_id = _stalled_job(scene, group)
         last_failure = jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="late")
-        scene.expect("retry at the cap", scene.run(last_failure), RetryReply.DEAD)
+        scene.expect("the reply to retry on the last attempt", scene.run(last_failure), RetryReply.DEAD)
         scene.expect_state(job_id, "dead", "dead")
 
 
@@ -47,7 +47,7 @@ def _fan_in(scene: ScenarioQueue) -> None:
     scene.expect_state(parent, "pending", "pending")
 
 
-@scenario("holder_elsewhere", "Once a job is scheduled or dead, every verb of its old worker is refused.")
+@scenario("holder_elsewhere", "Once a job is scheduled or dead, every call from its former worker is refused.")
 def _scheduled_or_dead(scene: ScenarioQueue) -> None:
     for group in ("", scene.lane("holder")):
         scheduled = _stalled_job(scene, group)
@@ -59,7 +59,7 @@ def _scheduled_or_dead(scene: ScenarioQueue) -> None:
                 scene.expect_refused(call, f"EMQSTATE {verb} not active")
 
 
-@scenario("holder_held", "Once a parent waits for children again, every verb of its old worker is refused.")
+@scenario("holder_held", "Once a parent is waiting for children again, every call from its former worker is refused.")
 def _awaiting_children(scene: ScenarioQueue) -> None:
     parent, _ = add_family(scene)
     scene.raw("HSET", scene.row_key(parent), "attempts", "1")

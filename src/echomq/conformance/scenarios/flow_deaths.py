@@ -14,26 +14,35 @@ def _flow_fail_parent(scene: ScenarioQueue) -> None:
     parent, (a, b) = add_family(scene, 2)
     fail_for_good(scene, a, "it burst")
     scene.expect_state(parent, "dead", "dead")
-    scene.expect(":failed", scene.hash(scene.row_key(parent, ":failed")), {a: b"it burst"})
-    scene.expect("the read", scene.run(flows.failures(scene.queue, parent)), {a: b"it burst"})
-    scene.expect("the parent's error names both", a in str(scene.field(parent, "last_error")), True)
+    scene.expect("the parent's :failed hash", scene.hash(scene.row_key(parent, ":failed")), {a: b"it burst"})
+    scene.expect("the failures read from the parent", scene.run(flows.failures(scene.queue, parent)), {a: b"it burst"})
+    scene.expect("whether the parent's error names the child", a in str(scene.field(parent, "last_error")), True)
     scene.expect_state(b, "pending", "pending")
-    scene.expect("failed", scene.count("failed"), 2)
+    scene.expect("the failed counter", scene.count("failed"), 2)
 
 
 @scenario("flow_ignore_dep", "A child whose death is ignored is recorded in :unsuccessful and counts as done.")
 def _flow_ignore_dep(scene: ScenarioQueue) -> None:
     parent, (a, b) = add_family(scene, 2, on_death=OnDeath.IGNORE)
-    scene.expect("the policy", scene.field(a, "parent_policy"), b"id")
+    scene.expect("the child's parent_policy field", scene.field(a, "parent_policy"), b"id")
     fail_for_good(scene, a, "never mind")
     scene.expect_state(parent, "awaiting_children", "")
-    scene.expect(":unsuccessful", scene.hash(scene.row_key(parent, ":unsuccessful")), {a: b"never mind"})
+    scene.expect(
+        "the parent's :unsuccessful hash", scene.hash(scene.row_key(parent, ":unsuccessful")), {a: b"never mind"}
+    )
     finish(scene, b)
     scene.expect_state(parent, "pending", "pending")
-    scene.expect("the read", scene.run(flows.ignored_failures(scene.queue, parent)), {a: b"never mind"})
+    scene.expect(
+        "the ignored failures read from the parent",
+        scene.run(flows.ignored_failures(scene.queue, parent)),
+        {a: b"never mind"},
+    )
 
 
-@scenario("flow_grandchild_fail", "A death goes up through every level; where one level ignores it, it stops there.")
+@scenario(
+    "flow_grandchild_fail",
+    "A child's death propagates up through every level, until it reaches a level that ignores it.",
+)
 def _flow_grandchild_fail(scene: ScenarioQueue) -> None:
     for policy in OnDeath:
         root, middle, leaf = scene.mint_many(3)
@@ -43,10 +52,12 @@ def _flow_grandchild_fail(scene: ScenarioQueue) -> None:
         scene.expect_state(middle, "dead", "dead")
         if policy is OnDeath.FAIL_PARENT:
             scene.expect_state(root, "dead", "dead")
-            scene.expect(":failed of the root", list(scene.hash(scene.row_key(root, ":failed"))), [middle])
+            scene.expect("the root's :failed hash", list(scene.hash(scene.row_key(root, ":failed"))), [middle])
         else:
             scene.expect_state(root, "pending", "pending")
-            scene.expect(":unsuccessful", list(scene.hash(scene.row_key(root, ":unsuccessful"))), [middle])
+            scene.expect(
+                "the root's :unsuccessful hash", list(scene.hash(scene.row_key(root, ":unsuccessful"))), [middle]
+            )
 
 
 @scenario(
@@ -62,7 +73,7 @@ def _flow_duplicate_notice(scene: ScenarioQueue) -> None:
         if record is not fail_for_good:
             signals.append(f"{scene.queue}\0{parent}\0{a}\0again")
         for signal in signals:
-            with scene.expect_unchanged(f"a second signal {signal!r}"):
+            with scene.expect_unchanged(f"a second notice {signal!r}"):
                 scene.run(flows.deliver(signal.encode()))
         scene.run(admin.remove_job(scene.queue, b))
         scene.clear_wakes()
@@ -75,7 +86,7 @@ def _flow_child_removed(scene: ScenarioQueue) -> None:
     scene.expect_state(removed, "dead", "dead")
     scene.run(admin.drain(scene.queue))
     drained, _ids = add_family(scene)
-    scene.expect("drained", scene.run(admin.drain(scene.queue)), 1)
+    scene.expect("the number of jobs drained", scene.run(admin.drain(scene.queue)), 1)
     scene.expect_state(drained, "dead", "dead")
     cancelled, (c,) = add_family(scene)
     scene.run(admin.cancel_job(scene.queue, c))
@@ -101,10 +112,10 @@ def _flow_lane_drained(scene: ScenarioQueue) -> None:
 def _flow_parent_removed(scene: ScenarioQueue) -> None:
     parent, (a, b) = add_family(scene, 2)
     finish(scene, a, b"r")
-    scene.expect("removed", scene.run(admin.remove_job(scene.queue, parent)), True)
+    scene.expect("the reply to remove", scene.run(admin.remove_job(scene.queue, parent)), True)
     finish(scene, b)
     scene.clear_wakes()
-    scene.expect("the keys left", scene.existing_keys(), ["metrics:completed"])
+    scene.expect("the remaining keys", scene.existing_keys(), ["metrics:completed"])
 
 
 @scenario("flow_another_life", "A reprocessed parent waits again, and a reprocessed child counts when it succeeds.")
@@ -118,6 +129,6 @@ def _flow_reprocessed(scene: ScenarioQueue) -> None:
     scene.run(admin.reprocess_job(scene.queue, a))
     finish(scene, a)
     scene.expect_state(parent, "pending", "pending")
-    scene.expect("the next token of the parent", scene.claim().attempts, 1)
+    scene.expect("the token of the parent's next claim", scene.claim().attempts, 1)
     scene.run(jobs.complete(scene.queue, parent, 1))
-    scene.expect("completed", scene.count("completed"), 3)
+    scene.expect("the completed counter", scene.count("completed"), 3)

@@ -37,17 +37,17 @@ def _deliver_outbox(scene: ScenarioQueue) -> int:
 @scenario("flow_cross_queue", "A child in another queue leaves a notice in its own outbox, which takes effect once.")
 def _flow_cross_queue(scene: ScenarioQueue) -> None:
     other, _flow, parent, (child,) = _add_cross_queue_flow(scene)
-    scene.expect("the child's parent", other.field(child, "parent_queue"), scene.queue.encode())
+    scene.expect("the child's parent_queue field", other.field(child, "parent_queue"), scene.queue.encode())
     finish(other, child, b"a\0b\xff")
     entry = f"{scene.queue}\0{parent}\0{child}\0a\0b".encode() + b"\xff"
     scene.expect("the outbox", other.raw("LRANGE", other.keys.outbox, 0, -1), [entry])
     scene.expect_state(parent, "awaiting_children", "")
-    scene.expect("delivered", _deliver_outbox(other), 1)
+    scene.expect("the number of notices delivered", _deliver_outbox(other), 1)
     scene.expect_state(parent, "pending", "pending")
-    scene.expect(":processed", scene.hash(scene.row_key(parent, ":processed")), {child: b"a\0b\xff"})
-    with scene.expect_unchanged("a second delivery"):
+    scene.expect("the parent's :processed hash", scene.hash(scene.row_key(parent, ":processed")), {child: b"a\0b\xff"})
+    with scene.expect_unchanged("a second delivery of the notice"):
         scene.run(flows.deliver(entry))
-    scene.expect("the outbox then", other.items(other.keys.outbox), [])
+    scene.expect("the outbox after delivery", other.items(other.keys.outbox), [])
 
 
 @scenario(
@@ -60,7 +60,7 @@ def _flow_cross_death(scene: ScenarioQueue) -> None:
     scene.expect("the outbox", other.raw("LRANGE", other.keys.outbox, 0, -1), [entry])
     _deliver_outbox(other)
     scene.expect_state(parent, "dead", "dead")
-    scene.expect(":failed", scene.hash(scene.row_key(parent, ":failed")), {child: b"lost\0it"})
+    scene.expect("the parent's :failed hash", scene.hash(scene.row_key(parent, ":failed")), {child: b"lost\0it"})
     third, _flow, ignoring, (ignored,) = _add_cross_queue_flow(scene, on_death=OnDeath.IGNORE)
     fail_for_good(third, ignored)
     _deliver_outbox(third)
@@ -94,8 +94,8 @@ def _flow_cross_readd(scene: ScenarioQueue) -> None:
     _deliver_outbox(other)
     verdicts = scene.run(flows.add(flow))
     old, new = Admission.DUPLICATE, Admission.ADMITTED
-    scene.expect("the verdicts", verdicts, {parent: old, a: old, b: new})
-    scene.expect("the parent's count", scene.run(flows.outstanding(scene.queue, parent)), 1)
+    scene.expect("the replies", verdicts, {parent: old, a: old, b: new})
+    scene.expect("the parent's number of unfinished children", scene.run(flows.outstanding(scene.queue, parent)), 1)
     finish(other, b)
     _deliver_outbox(other)
     scene.expect_state(parent, "pending", "pending")
@@ -109,7 +109,7 @@ def _flow_cross_id_taken(scene: ScenarioQueue) -> None:
     other = scene.neighbour()
     taken, free = other.job(), other.mint()
     root = Node(scene.queue, scene.mint(), b"p", (Node(other.queue, free, b"c"), Node(other.queue, taken, b"c")))
-    with other.expect_unchanged("a flow that names another's job"):
+    with other.expect_unchanged("a flow that uses another job's id"):
         scene.expect_refused(flows.add(root), f"EMQSTATE flow add {taken} not of this flow")
 
 
@@ -129,17 +129,19 @@ def _flow_id_taken_during_add(scene: ScenarioQueue) -> None:
     other.expect_refused(call, f"EMQSTATE flow add {b} not of this flow")
     plan.close()
     scene.expect_state(parent, "awaiting_children", "")
-    scene.expect("what the audit names", [breach.subject for breach in scene.run(audit(scene.queue))], [parent])
+    scene.expect(
+        "the jobs reported by the audit", [breach.subject for breach in scene.run(audit(scene.queue))], [parent]
+    )
     other.run(admin.remove_job(other.queue, b))
     scene.run(flows.add(flow))
-    scene.expect("what it names then", scene.run(audit(scene.queue)), ())
+    scene.expect("the problems found once the flow is complete", scene.run(audit(scene.queue)), ())
     for child in (a, b):
         finish(other, child)
     _deliver_outbox(other)
     scene.expect_state(parent, "pending", "pending")
 
 
-@scenario("outbox_by_value", "Two pumps reading the same outbox lose no entry and release a parent once.")
+@scenario("outbox_by_value", "When two workers read the same outbox, no entry is lost and the parent is released once.")
 def _outbox_by_value(scene: ScenarioQueue) -> None:
     other, _flow, parent, ids = _add_cross_queue_flow(scene, 4)
     for child in ids[:2]:
@@ -151,11 +153,13 @@ def _outbox_by_value(scene: ScenarioQueue) -> None:
     for entry in first + second:
         scene.run(flows.deliver(entry))
         removed.append(other.run(flows.settle(other.queue, entry)))
-    scene.expect("entries removed by each", removed, [1, 1, 0, 0])
-    scene.expect("the outbox keeps the rest", [text.split("\0")[2] for text in other.items(other.keys.outbox)], ids[2:])
+    scene.expect("the number of entries removed by each delivery", removed, [1, 1, 0, 0])
+    scene.expect(
+        "the entries left in the outbox", [text.split("\0")[2] for text in other.items(other.keys.outbox)], ids[2:]
+    )
     scene.expect_state(parent, "awaiting_children", "")
-    scene.expect("the parent's count", scene.run(flows.outstanding(scene.queue, parent)), 2)
-    scene.expect("the rest", _deliver_outbox(other), 2)
+    scene.expect("the parent's number of unfinished children", scene.run(flows.outstanding(scene.queue, parent)), 2)
+    scene.expect("the number of remaining notices delivered", _deliver_outbox(other), 2)
     scene.expect_state(parent, "pending", "pending")
 
 
@@ -164,12 +168,13 @@ def _outbox_own_queue(scene: ScenarioQueue) -> None:
     parent, (child,) = add_family(scene)
     scene.raw("HSET", scene.row_key(child), "parent_queue", scene.queue)
     finish(scene, child)
-    scene.expect("delivered", _deliver_outbox(scene), 1)
+    scene.expect("the number of notices delivered", _deliver_outbox(scene), 1)
     scene.expect_state(parent, "pending", "pending")
 
 
 @scenario(
-    "outbox_rejected", "A malformed entry is set aside in flow:rejected, never blocks, and 1,000 are kept at most."
+    "outbox_rejected",
+    "A malformed entry is moved to flow:rejected, which keeps at most 1,000, and never blocks the outbox.",
 )
 def _outbox_rejected(scene: ScenarioQueue) -> None:
     other, _flow, parent, (child,) = _add_cross_queue_flow(scene)
@@ -181,19 +186,23 @@ def _outbox_rejected(scene: ScenarioQueue) -> None:
         try:
             call = flows.deliver(entry)
         except InvalidInputError:
-            scene.expect(f"{entry!r} set aside", other.run(flows.reject(other.queue, entry)), 1)
+            scene.expect(f"the reply to rejecting {entry!r}", other.run(flows.reject(other.queue, entry)), 1)
         else:
             scene.run(call)
             other.run(flows.settle(other.queue, entry))
     scene.expect_state(parent, "pending", "pending")
     scene.expect("the outbox", other.items(other.keys.outbox), [])
-    scene.expect("set aside", other.raw("LRANGE", other.keys.rejected, 0, -1), junk[::-1])
-    scene.expect("set aside, though another pump has taken it", other.run(flows.reject(other.queue, b"junk")), 0)
+    scene.expect("the rejected entries", other.raw("LRANGE", other.keys.rejected, 0, -1), junk[::-1])
+    scene.expect(
+        "the reply to rejecting an entry that another worker has removed",
+        other.run(flows.reject(other.queue, b"junk")),
+        0,
+    )
     other.raw("RPUSH", other.keys.rejected, *(["old"] * 1_200))
     other.raw("RPUSH", other.keys.outbox, "one more")
     other.run(flows.reject(other.queue, b"one more"))
-    scene.expect("how many are kept", other.raw("LLEN", other.keys.rejected), 1_000)
-    scene.expect("the newest", other.items(other.keys.rejected)[0], "one more")
+    scene.expect("the number of rejected entries kept", other.raw("LLEN", other.keys.rejected), 1_000)
+    scene.expect("the newest rejected entry", other.items(other.keys.rejected)[0], "one more")
 
 
 @scenario("outbox_parent_gone", "A notice to a missing parent is dropped and creates nothing.")
@@ -201,7 +210,7 @@ def _outbox_parent_gone(scene: ScenarioQueue) -> None:
     parent, child = scene.mint_many(2)
     for entry in (f"{scene.queue}\0{parent}\0{child}\0r", f"\0fail\0{scene.queue}\0{parent}\0{child}\0fp\0e"):
         scene.run(flows.deliver(entry.encode()))
-    scene.expect("the keys", scene.existing_keys(), [])
+    scene.expect("the queue's keys", scene.existing_keys(), [])
 
 
 @scenario("outbox_batch", "A batch of completions reports which jobs left a notice in the outbox.")
@@ -210,12 +219,15 @@ def _outbox_batch(scene: ScenarioQueue) -> None:
     other.claim()
     plain = other.active_job()
     answers = other.run(jobs.complete_many(other.queue, [(child, 1), (plain.id, 1)]))
-    scene.expect("the answers", answers, (Completion.SIGNALLED, Completion.RETIRED))
-    scene.expect("signals", other.raw("LLEN", other.keys.outbox), 1)
+    scene.expect("the replies", answers, (Completion.SIGNALLED, Completion.RETIRED))
+    scene.expect("the number of notices in the outbox", other.raw("LLEN", other.keys.outbox), 1)
     _deliver_outbox(other)
 
 
-@scenario("flow_cross_obliterate", "Obliterate delivers the outbox, and a deleted child is dead to a parent elsewhere.")
+@scenario(
+    "flow_cross_obliterate",
+    "Obliterate delivers the outbox, and a parent in another queue treats a deleted child as dead.",
+)
 def _flow_cross_obliterate(scene: ScenarioQueue) -> None:
     for done in (True, False):
         other, _flow, parent, (child,) = _add_cross_queue_flow(scene)

@@ -42,13 +42,17 @@ def fail_for_good(scene: ScenarioQueue, child: str, error: str = "fatal") -> Non
 @scenario("flow_add", "A new parent waits in no set, while its children can be claimed.")
 def _flow_add(scene: ScenarioQueue) -> None:
     parent, (a, b) = add_family(scene, 2)
-    scene.expect("the parent", scene.row(parent), {"state": b"awaiting_children", "attempts": b"0", "payload": b"p"})
-    scene.expect("its places", scene.places(parent), [])
-    scene.expect("its count", scene.raw("GET", scene.row_key(parent, ":dependencies")), b"2")
+    scene.expect(
+        "the parent's row", scene.row(parent), {"state": b"awaiting_children", "attempts": b"0", "payload": b"p"}
+    )
+    scene.expect("the sets that contain the parent", scene.places(parent), [])
+    scene.expect(
+        "the parent's number of unfinished children", scene.raw("GET", scene.row_key(parent, ":dependencies")), b"2"
+    )
     row = {"state": b"pending", "attempts": b"0", "payload": b"c", "parent": parent.encode(), "parent_policy": b"fp"}
-    scene.expect("a child", scene.row(a), row)
-    scene.expect("pending", scene.members(scene.keys.pending), [a, b])
-    scene.expect("the wakes", scene.wake_count(), 2)
+    scene.expect("the child's row", scene.row(a), row)
+    scene.expect("the pending set", scene.members(scene.keys.pending), [a, b])
+    scene.expect("the number of wakes", scene.wake_count(), 2)
 
 
 @scenario(
@@ -64,7 +68,7 @@ def _flow_bad(scene: ScenarioQueue) -> None:
         with suppress(InvalidInputError):
             scene.run(flows.add(root))
             raise ContractBrokenError("an invalid flow was accepted")
-    scene.expect("the keys", scene.existing_keys(), [])
+    scene.expect("the queue's keys", scene.existing_keys(), [])
 
 
 @scenario("flow_fanin", "The last child's completion releases the parent, and each child counts once.")
@@ -72,15 +76,19 @@ def _flow_fanin(scene: ScenarioQueue) -> None:
     parent, (a, b) = add_family(scene, 2)
     finish(scene, a)
     scene.expect_state(parent, "awaiting_children", "")
-    scene.expect("its count", scene.run(flows.outstanding(scene.queue, parent)), 1)
+    scene.expect("the parent's number of unfinished children", scene.run(flows.outstanding(scene.queue, parent)), 1)
     scene.run(flows.deliver(f"{scene.queue}\0{parent}\0{a}\0".encode()))
-    scene.expect("its count, once more", scene.run(flows.outstanding(scene.queue, parent)), 1)
+    scene.expect(
+        "the number of unfinished children after a repeated completion",
+        scene.run(flows.outstanding(scene.queue, parent)),
+        1,
+    )
     scene.clear_wakes()
     finish(scene, b)
     scene.expect_state(parent, "pending", "pending")
-    scene.expect("the wakes", scene.wake_count(), 1)
-    scene.expect("its count", scene.run(flows.outstanding(scene.queue, parent)), 0)
-    scene.expect("the next claim", scene.claim().id, parent)
+    scene.expect("the number of wakes", scene.wake_count(), 1)
+    scene.expect("the parent's number of unfinished children", scene.run(flows.outstanding(scene.queue, parent)), 0)
+    scene.expect("the next job claimed", scene.claim().id, parent)
 
 
 @scenario(
@@ -90,16 +98,22 @@ def _flow_children_values(scene: ScenarioQueue) -> None:
     parent, (a, b) = add_family(scene, 2)
     finish(scene, a, b"one\0\xff")
     finish(scene, b)
-    scene.expect(":processed", scene.hash(scene.row_key(parent, ":processed")), {a: b"one\0\xff", b: b""})
-    scene.expect("the read", scene.run(flows.children_values(scene.queue, parent)), {a: b"one\0\xff", b: b""})
+    scene.expect(
+        "the parent's :processed hash", scene.hash(scene.row_key(parent, ":processed")), {a: b"one\0\xff", b: b""}
+    )
+    scene.expect(
+        "the children's results read from the parent",
+        scene.run(flows.children_values(scene.queue, parent)),
+        {a: b"one\0\xff", b: b""},
+    )
 
 
-@scenario("flow_grandchild", "A flow of three levels is released from below, a level at a time.")
+@scenario("flow_grandchild", "A flow of three levels is released from the bottom up, one level at a time.")
 def _flow_grandchild(scene: ScenarioQueue) -> None:
     root, middle, leaf = scene.mint_many(3)
     tree = Node(scene.queue, root, b"r", (Node(scene.queue, middle, b"m", (Node(scene.queue, leaf, b"l"),)),))
     scene.run(flows.add(tree))
-    scene.expect("pending", scene.members(scene.keys.pending), [leaf])
+    scene.expect("the pending set", scene.members(scene.keys.pending), [leaf])
     finish(scene, leaf)
     scene.expect_state(middle, "pending", "pending")
     scene.expect_state(root, "awaiting_children", "")
@@ -116,10 +130,12 @@ def _flow_deep(scene: ScenarioQueue) -> None:
     scene.run(flows.add(node))
     for job_id in ids[::-1]:
         finish(scene, job_id)
-    scene.expect("completed", scene.count("completed"), 100)
+    scene.expect("the completed counter", scene.count("completed"), 100)
 
 
-@scenario("flow_shared_child", "A child's further parents are told by notices, even in its own queue.")
+@scenario(
+    "flow_shared_child", "A child's additional parents are informed by notices, even if they are in its own queue."
+)
 def _flow_shared_child(scene: ScenarioQueue) -> None:
     first, second, child = scene.mint_many(3)
     below = (Node(scene.queue, child, b"c"),)
@@ -128,7 +144,7 @@ def _flow_shared_child(scene: ScenarioQueue) -> None:
     )
     finish(scene, child)
     scene.expect(
-        "what each waits for",
+        "each parent's number of unfinished children",
         [scene.run(flows.outstanding(scene.queue, parent_id)) for parent_id in (first, second)],
         [0, 1],
     )
@@ -136,11 +152,15 @@ def _flow_shared_child(scene: ScenarioQueue) -> None:
     scene.run(flows.deliver(notice))
     scene.run(flows.settle(scene.queue, notice))
     for parent in first, second:
-        scene.expect("its children", list(scene.run(flows.children_values(scene.queue, parent))), [child])
+        scene.expect(
+            "the parent's completed children", list(scene.run(flows.children_values(scene.queue, parent))), [child]
+        )
         finish(scene, parent)
 
 
-@scenario("flow_add_bulk", "Many flows can be added in a row, and a parent of hundreds waits for them all.")
+@scenario(
+    "flow_add_bulk", "Many flows can be added in a row, and a parent with hundreds of children waits for them all."
+)
 def _flow_add_bulk(scene: ScenarioQueue) -> None:
     parents = scene.mint_many(3)
     trees = [
@@ -148,32 +168,41 @@ def _flow_add_bulk(scene: ScenarioQueue) -> None:
         for parent in parents
     ]
     verdicts = scene.run(flows.add_bulk(trees))
-    scene.expect("admitted", [set(by_job.values()) for by_job in verdicts], [{Admission.ADMITTED}] * 3)
+    scene.expect(
+        "the replies to adding the flows", [set(by_job.values()) for by_job in verdicts], [{Admission.ADMITTED}] * 3
+    )
     counts = [scene.run(flows.outstanding(scene.queue, parent)) for parent in parents]
-    scene.expect("what each waits for", counts, [2, 2, 2])
+    scene.expect("each parent's number of unfinished children", counts, [2, 2, 2])
     big, ids = add_family(scene, 400)
-    scene.expect("what the big one waits for", scene.run(flows.outstanding(scene.queue, big)), 400)
+    scene.expect(
+        "the large parent's number of unfinished children", scene.run(flows.outstanding(scene.queue, big)), 400
+    )
     claims = scene.run(jobs.claim_many(scene.queue, 500)).jobs
-    scene.expect("claimed", len(claims), 406)
+    scene.expect("the number of jobs claimed", len(claims), 406)
     scene.run(jobs.complete_many(scene.queue, [(job.id, job.token) for job in claims]))
-    scene.expect("the released", scene.members(scene.keys.pending), [*parents, big])
-    scene.expect("recorded", scene.raw("HLEN", scene.row_key(big, ":processed")), len(ids))
+    scene.expect("the released parents", scene.members(scene.keys.pending), [*parents, big])
+    scene.expect("the number of children recorded", scene.raw("HLEN", scene.row_key(big, ":processed")), len(ids))
 
 
-@scenario("flow_readd", "Adding a flow again leaves rows alone, skips children already recorded, and says so.")
+@scenario(
+    "flow_readd",
+    "Adding a flow again leaves its rows unchanged, skips children already recorded, and reports them as duplicates.",
+)
 def _flow_readd(scene: ScenarioQueue) -> None:
     parent, a, b = scene.mint_many(3)
     flow = Node(scene.queue, parent, b"p", (Node(scene.queue, a, b"a"), Node(scene.queue, b, b"b")))
     verdicts = scene.run(flows.add(flow))
-    scene.expect("the first verdicts", set(verdicts.values()), {Admission.ADMITTED})
+    scene.expect("the replies to the first add", set(verdicts.values()), {Admission.ADMITTED})
     finish(scene, a, b"done")
     with scene.expect_unchanged("adding a flow again"):
         again = scene.run(flows.add(flow))
-        scene.expect("the second verdicts", again, dict.fromkeys((parent, a, b), Admission.DUPLICATE))
+        scene.expect("the replies to the second add", again, dict.fromkeys((parent, a, b), Admission.DUPLICATE))
     finish(scene, b)
     finish(scene, parent)
     with scene.expect_unchanged("adding a finished flow again"):
-        scene.expect("once finished", set(scene.run(flows.add(flow)).values()), {Admission.DUPLICATE})
+        scene.expect(
+            "the replies to adding a finished flow", set(scene.run(flows.add(flow)).values()), {Admission.DUPLICATE}
+        )
 
 
 @scenario(
@@ -207,7 +236,7 @@ def _flow_other_children(scene: ScenarioQueue) -> None:
     other = scene.neighbour()
     far = Node(scene.queue, parent, b"p", (Node(other.queue, other.mint(), b"c"),))
     scene.expect_refused(flows.add(far), f"EMQSTATE flow add {parent} has other children")
-    scene.expect("the neighbour's keys", other.existing_keys(), [])
+    scene.expect("the other queue's keys", other.existing_keys(), [])
 
 
 @scenario("flow_readd_taken", "Adding a flow again is safe even if another job has reused a finished child's id.")
@@ -218,15 +247,15 @@ def _flow_readd_taken(scene: ScenarioQueue) -> None:
     finish(scene, a)
     scene.run(jobs.enqueue(scene.queue, a, b"another"))
     with scene.expect_unchanged("adding a flow again"):
-        scene.expect("the verdicts", set(scene.run(flows.add(flow)).values()), {Admission.DUPLICATE})
+        scene.expect("the replies", set(scene.run(flows.add(flow)).values()), {Admission.DUPLICATE})
 
 
-@scenario("flow_guard", "A finished parent's subkeys stay one day by TTL, as guards against redelivery.")
+@scenario("flow_guard", "A finished parent's subkeys expire after one day, and guard against redelivery until then.")
 def _flow_guard(scene: ScenarioQueue) -> None:
     parent, (child,) = add_family(scene)
     finish(scene, child, b"r")
     finish(scene, parent)
-    scene.expect("the row", scene.row(parent), {})
+    scene.expect("the job's row", scene.row(parent), {})
     for subkey in (":processed", ":dependencies"):
         ttl_ms = scene.raw("PTTL", scene.row_key(parent, subkey))
         scene.expect_between(f"the PTTL of {subkey}", ttl_ms, _DAY_MS - 60_000, _DAY_MS)
@@ -250,7 +279,7 @@ def _flow_unleased(scene: ScenarioQueue) -> None:
     scene.expect_state(late, "dead", "dead")
 
 
-@scenario("flow_retry_delay", "A child that is retried or delayed does not count.")
+@scenario("flow_retry_delay", "A child that is retried or delayed does not count as finished.")
 def _flow_retry(scene: ScenarioQueue) -> None:
     parent, (child,) = add_family(scene)
     scene.run(jobs.retry(scene.queue, child, scene.claim().token, delay_ms=FAR_MS, max_attempts=9, error="e"))
@@ -258,4 +287,4 @@ def _flow_retry(scene: ScenarioQueue) -> None:
     scene.run(jobs.promote(scene.queue))
     scene.run(jobs.delay(scene.queue, child, scene.claim().token, delay_ms=FAR_MS))
     scene.expect_state(parent, "awaiting_children", "")
-    scene.expect("its count", scene.run(flows.outstanding(scene.queue, parent)), 1)
+    scene.expect("the parent's number of unfinished children", scene.run(flows.outstanding(scene.queue, parent)), 1)

@@ -27,34 +27,39 @@ def _fence(scene: ScenarioQueue) -> None:
     try:
         scene.connector(fence=_FOREIGN)
     except FenceError as error:
-        scene.expect("the two versions", (error.ours, error.theirs), (_FOREIGN, ours))
+        scene.expect("the two versions in the error", (error.ours, error.theirs), (_FOREIGN, ours))
     else:
-        raise ContractBrokenError(f"a client of {_FOREIGN} was let in beside {ours}")
-    scene.expect(f"{VERSION} afterwards", scene.raw("GET", VERSION), ours.encode())
+        raise ContractBrokenError(f"a client with version {_FOREIGN} could connect to a server with version {ours}")
+    scene.expect(f"{VERSION} after the refusal", scene.raw("GET", VERSION), ours.encode())
 
 
-@scenario("identity_vectors", "Base62 and branded ids are those of the contract, and 2^63 or more is refused.")
+@scenario(
+    "identity_vectors",
+    "Base62 values and prefixed ids match the protocol's examples, and values of 2^63 or more are refused.",
+)
 def _vectors(scene: ScenarioQueue) -> None:
     texts = {n: base62.encode(n) for n in (0, 61, 62, 2**63 - 1)}
     wanted = {0: "00000000000", 61: "0000000000z", 62: "00000000010", 2**63 - 1: "AzL8n0Y58m7"}
-    scene.expect("base62", texts, wanted)
-    scene.expect("the USR id", id_format.encode("USR", 274557032793636864), "USR0KHTOWnGLuC")
+    scene.expect("the base62 encodings", texts, wanted)
+    scene.expect("the encoded USR id", id_format.encode("USR", 274557032793636864), "USR0KHTOWnGLuC")
     parsed = id_format.parse("USR0NgWEfAEJfs")
     scene.expect("the parsed id", (parsed.namespace, parsed.snowflake), ("USR", 320636799581945856))
     for text in ("USRzzzzzzzzzzz", "USRAzL8n0Y58m8", "US00000000000", "usr00000000000"):
         with suppress(IdError):
             id_format.parse(text)
-            raise ContractBrokenError(f"{text} was taken for an id")
+            raise ContractBrokenError(f"{text} was accepted as an id")
 
 
-@scenario("mint_order", "Ids rise strictly: over threads, beyond 4,096 a millisecond, and when the clock steps back.")
+@scenario(
+    "mint_order", "Ids strictly increase: across threads, beyond 4,096 per millisecond, and when the clock goes back."
+)
 def _mint_order(scene: ScenarioQueue) -> None:
     clock = [EPOCH_MS + 10]
     fixed_clock_minter = Minter(node=3, clock_ms=lambda: clock[0])
     ids = fixed_clock_minter.mint_many(5_000)
     clock[0] -= 5
     ids += [fixed_clock_minter.mint() for _ in range(10)]
-    scene.expect("the ids in byte order", sorted(set(ids)) == ids, True)
+    scene.expect("whether the ids increase in byte order", sorted(set(ids)) == ids, True)
     shared = Minter()
     minted: list[list[str]] = []
     threads = [Thread(target=lambda: minted.append([shared.mint() for _ in range(500)])) for _ in range(4)]
@@ -62,25 +67,25 @@ def _mint_order(scene: ScenarioQueue) -> None:
         thread.start()
     for thread in threads:
         thread.join()
-    scene.expect("each thread's ids rise", all(part == sorted(part) for part in minted), True)
-    scene.expect("distinct ids", len({minted_id for part in minted for minted_id in part}), 2_000)
+    scene.expect("whether each thread's ids increase", all(part == sorted(part) for part in minted), True)
+    scene.expect("the number of distinct ids", len({minted_id for part in minted for minted_id in part}), 2_000)
 
 
-@scenario("node_random", "Without a server a minter's node is random, and its ids carry it.")
+@scenario("node_random", "Without a server, an id generator picks a random node number, which its ids contain.")
 def _node_random(scene: ScenarioQueue) -> None:
     minters = [Minter() for _ in range(100)]
     nodes = [unpack(id_format.parse(random_minter.mint()).snowflake).node for random_minter in minters]
-    scene.expect("the nodes in minted ids", nodes, [random_minter.node for random_minter in minters])
-    scene.expect_between("different nodes of 100 minters", len(set(nodes)), 50, 100)
+    scene.expect("the nodes in the generated ids", nodes, [random_minter.node for random_minter in minters])
+    scene.expect_between("the number of distinct nodes among 100 id generators", len(set(nodes)), 50, 100)
 
 
-@scenario("node_lease", "A connector leases a node from the server and injects it into the minter.")
+@scenario("node_lease", "A connector leases a node number from the server and passes it to the id generator.")
 def _node_lease(scene: ScenarioQueue) -> None:
     connector = scene.connector(lease_node=True)
     key = f"{NODE_PREFIX}{minter.node}"
-    scene.expect_between("the lease's PTTL", scene.raw("PTTL", key), 1, 600_000)
+    scene.expect_between("the node lease's PTTL", scene.raw("PTTL", key), 1, 600_000)
     minted = unpack(id_format.parse(connector.mint()).snowflake)
-    scene.expect("the node in a minted id", minted.node, minter.node)
+    scene.expect("the node in a generated id", minted.node, minter.node)
 
 
 @scenario("kind", "An id outside the JOB namespace is refused by the client, and by the server before any write.")
@@ -88,7 +93,7 @@ def _kind(scene: ScenarioQueue) -> None:
     for wrong in _REFUSED_IDS:
         with suppress(IdError):
             jobs.enqueue(scene.queue, wrong, b"p")
-            raise ContractBrokenError(f"{wrong!r} was taken for a job id")
+            raise ContractBrokenError(f"{wrong!r} was accepted as a job id")
     job_id, order = scene.mint(), "ORD0KHTOWnGLuC"
     group = scene.lane("kind")
     calls = [

@@ -43,14 +43,14 @@ def _slot_freed(scene: ScenarioQueue) -> None:
         first, second = scene.jobs(2, group=group)
         scene.expect("the claimed job", scene.claim().id, first)
         scene.expect(f"gactive before {way}", scene.hash(scene.keys.gactive), {group: b"1"})
-        scene.expect(f"the ring before {way}", scene.ring(), [])
+        scene.expect(f"the lane ring before {way}", scene.ring(), [])
         scene.clear_wakes()
         scene.run(call(first))
         scene.expect(f"gactive after {way}", scene.hash(scene.keys.gactive), {})
-        scene.expect(f"the ring after {way}", scene.ring(), [group])
-        scene.expect(f"the wakes after {way}", scene.wake_count(), 1)
+        scene.expect(f"the lane ring after {way}", scene.ring(), [group])
+        scene.expect(f"the number of wakes after {way}", scene.wake_count(), 1)
         scene.run(lanes.drain(scene.queue, group))
-        scene.expect(f"{second} drained", scene.row(second), {})
+        scene.expect(f"the row of the drained job {second}", scene.row(second), {})
 
 
 @scenario("back_to_lane", "Promote, release, reap, sweep and reprocess return a job to its lane.")
@@ -60,9 +60,9 @@ def _back_to_lane(scene: ScenarioQueue) -> None:
 
     def expect_back_in_lane(way: str, call: Call[Any]) -> None:
         scene.run(call)
-        scene.expect(f"its place after {way}", scene.places(job_id), ["lane"])
+        scene.expect(f"the sets that contain the job after {way}", scene.places(job_id), ["lane"])
         scene.expect_state(job_id, "pending", "lane")
-        scene.expect(f"the ring after {way}", scene.ring(), [group])
+        scene.expect(f"the lane ring after {way}", scene.ring(), [group])
 
     expect_back_in_lane("release", jobs.release(scene.queue, job_id, scene.claim().token))
     scene.run(jobs.retry(scene.queue, job_id, scene.claim().token, delay_ms=FAR_MS, max_attempts=9, error="e"))
@@ -77,30 +77,32 @@ def _back_to_lane(scene: ScenarioQueue) -> None:
     expect_back_in_lane("reprocessing", admin.reprocess_job(scene.queue, job_id))
 
 
-@scenario("reassign", "A waiting job moves to another lane and counts against that lane's ceiling.")
+@scenario("reassign", "A waiting job can be moved to another lane, and then counts against that lane's limit.")
 def _reassign(scene: ScenarioQueue) -> None:
     src, dst = scene.lane("src"), scene.lane("dst")
     scene.run(lanes.limit(scene.queue, dst, 1))
     job_id = scene.job(group=src)
-    scene.expect("to its own lane", scene.run(lanes.reassign(scene.queue, job_id, src)), 0)
-    scene.expect("moved", scene.run(lanes.reassign(scene.queue, job_id, dst)), 1)
-    scene.expect("its group", scene.field(job_id, "group"), dst.encode())
-    scene.expect("the lanes", [scene.members(scene.keys.lane(group)) for group in (src, dst)], [[], [job_id]])
-    scene.expect("the ring", scene.ring(), [dst])
+    scene.expect("the reply to moving a job to its own lane", scene.run(lanes.reassign(scene.queue, job_id, src)), 0)
+    scene.expect("the reply to moving a job to another lane", scene.run(lanes.reassign(scene.queue, job_id, dst)), 1)
+    scene.expect("the job's group field", scene.field(job_id, "group"), dst.encode())
+    scene.expect(
+        "the jobs in the two lanes", [scene.members(scene.keys.lane(group)) for group in (src, dst)], [[], [job_id]]
+    )
+    scene.expect("the lane ring", scene.ring(), [dst])
     second = scene.job(group=dst)
     scene.expect("the claimed job", scene.claim().id, job_id)
-    scene.expect("gactive", scene.hash(scene.keys.gactive), {dst: b"1"})
-    scene.expect("at the new lane's ceiling", scene.run(jobs.claim(scene.queue)), None)
-    scene.expect("an active job", scene.run(lanes.reassign(scene.queue, job_id, src)), -2)
+    scene.expect("the lanes' active counts (gactive)", scene.hash(scene.keys.gactive), {dst: b"1"})
+    scene.expect("the reply to a claim at the new lane's limit", scene.run(jobs.claim(scene.queue)), None)
+    scene.expect("the reply to moving an active job", scene.run(lanes.reassign(scene.queue, job_id, src)), -2)
     flat = scene.job()
-    scene.expect("a flat job", scene.run(lanes.reassign(scene.queue, flat, src)), -1)
-    scene.expect("no row", scene.run(lanes.reassign(scene.queue, scene.mint(), src)), -1)
+    scene.expect("the reply to moving a job without a lane", scene.run(lanes.reassign(scene.queue, flat, src)), -1)
+    scene.expect("the reply to moving a missing job", scene.run(lanes.reassign(scene.queue, scene.mint(), src)), -1)
     scene.run(lanes.pause(scene.queue, src))
     scene.run(lanes.reassign(scene.queue, second, src))
-    scene.expect("into a paused lane: the ring", scene.ring(), [])
+    scene.expect("the lane ring after a move to a paused lane", scene.ring(), [])
 
 
-@scenario("lane_drain", "Draining a lane deletes its waiting jobs; its active jobs and its siblings are untouched.")
+@scenario("lane_drain", "Draining a lane deletes its waiting jobs; its active jobs and other lanes are untouched.")
 def _lane_drain(scene: ScenarioQueue) -> None:
     group, sibling = scene.lane("drained"), scene.lane("sibling")
     running = scene.active_job(group=group).id
@@ -108,10 +110,12 @@ def _lane_drain(scene: ScenarioQueue) -> None:
     scene.run(admin.add_log(scene.queue, ids[0], "a line"))
     (sibling_job,) = scene.jobs(1, group=sibling)
     flat = scene.job()
-    scene.expect("drained", scene.run(lanes.drain(scene.queue, group)), 3)
-    scene.expect("their rows", [scene.row(job_id) for job_id in ids], [{}, {}, {}])
-    scene.expect("their logs", scene.items(scene.row_key(ids[0], ":logs")), [])
+    scene.expect("the number of jobs drained", scene.run(lanes.drain(scene.queue, group)), 3)
+    scene.expect("the drained jobs' rows", [scene.row(job_id) for job_id in ids], [{}, {}, {}])
+    scene.expect("the drained job's log", scene.items(scene.row_key(ids[0], ":logs")), [])
     scene.expect_state(running, "active", "active")
     scene.expect_state(sibling_job, "pending", "lane")
     scene.expect_state(flat, "pending", "pending")
-    scene.expect("ring and gactive", (scene.ring(), scene.hash(scene.keys.gactive)), ([sibling], {group: b"1"}))
+    scene.expect(
+        "the lane ring and gactive", (scene.ring(), scene.hash(scene.keys.gactive)), ([sibling], {group: b"1"})
+    )

@@ -23,47 +23,57 @@ def _claim_count(scene: ScenarioQueue) -> int:
     return len(scene.run(jobs.claim_many(scene.queue, 10)).jobs)
 
 
-@scenario("lane_rule", "A send's limit holds unless an operator's does, and goes with the lane's last job.")
+@scenario(
+    "lane_rule",
+    "A limit set by a send applies unless an operator has set one, and is removed with the lane's last job.",
+)
 def _lane_rule(scene: ScenarioQueue) -> None:
     group = scene.lane("ruled")
     _send(scene, group, "1 0 0", 4)
     rules = {group: b"1 0 0", f"{group}:by_code": b"1"}
-    scene.expect("the rules", scene.hash(scene.keys.lanes_rules), rules)
-    scene.expect("claimed under the send's limit", _claim_count(scene), 1)
+    scene.expect("the lane rules", scene.hash(scene.keys.lanes_rules), rules)
+    scene.expect("the number claimed under the sender's limit", _claim_count(scene), 1)
     scene.run(lanes.limit(scene.queue, group, 2))
     _send(scene, group, "3 0 0")
-    scene.expect("claimed under the operator's", _claim_count(scene), 1)
+    scene.expect("the number claimed under the operator's limit", _claim_count(scene), 1)
     scene.run(lanes.limit(scene.queue, group, None))
-    scene.expect("claimed under the newest send's", _claim_count(scene), 1)
+    scene.expect("the number claimed under the latest sender's limit", _claim_count(scene), 1)
     scene.run(lanes.limit(scene.queue, group, math.inf))
-    scene.expect("claimed when exempt", _claim_count(scene), 2)
+    scene.expect("the number claimed when the lane is exempt", _claim_count(scene), 2)
     scene.run(lanes.limit(scene.queue, group, None))
     scene.run(jobs.complete_many(scene.queue, [(job_id, 1) for job_id in scene.members(scene.keys.active)]))
     remaining = [scene.hash(key) for key in (scene.keys.lanes_rules, scene.keys.glimit, scene.keys.lanes)]
-    scene.expect("rules, limits and names after the last job", remaining, [{}, {}, {}])
+    scene.expect("the lane rules, limits and names after the last job", remaining, [{}, {}, {}])
 
 
-@scenario("lane_rate", "A lane whose last n claims are inside its period rests off the ring until promote opens it.")
+@scenario("lane_rate", "A lane that has had n claims within its period leaves the ring until promote reopens it.")
 def _lane_rate(scene: ScenarioQueue) -> None:
     group = scene.lane("ruled")
     _send(scene, group, f"0 2 {_HOUR_MS}", 4)
     claims = scene.run(jobs.claim_many(scene.queue, 10))
     opens_ms, starts = claims.now_ms + _HOUR_MS + 1, scene.keys.lane_starts(group)
-    scene.expect("claimed, and the next time", (len(claims.jobs), claims.next_at_ms), (2, opens_ms))
-    scene.expect("the starts", scene.items(starts), [str(claims.now_ms)] * 2)
-    scene.expect_between("their time to live", scene.raw("PTTL", starts), _HOUR_MS // 2, _HOUR_MS + 1)
-    scene.expect("resting and the ring", (scene.zset(scene.keys.resting), scene.ring()), ({group: opens_ms}, []))
-    scene.expect("promoted before its time", scene.run(jobs.promote(scene.queue)), 0)
+    scene.expect("the number claimed and the next claim time", (len(claims.jobs), claims.next_at_ms), (2, opens_ms))
+    scene.expect("the lane's recorded start times", scene.items(starts), [str(claims.now_ms)] * 2)
+    scene.expect_between("the PTTL of the start times", scene.raw("PTTL", starts), _HOUR_MS // 2, _HOUR_MS + 1)
+    scene.expect(
+        "the resting set and the lane ring", (scene.zset(scene.keys.resting), scene.ring()), ({group: opens_ms}, [])
+    )
+    scene.expect("the number promoted before the lane is due", scene.run(jobs.promote(scene.queue)), 0)
     scene.raw("ZADD", scene.keys.resting, 1, group)
-    scene.expect("promoted, and the ring", (scene.run(jobs.promote(scene.queue)), scene.ring()), (1, [group]))
-    scene.expect("claimed from a lane that was opened early", _claim_count(scene), 0)
+    scene.expect(
+        "the number promoted and the lane ring", (scene.run(jobs.promote(scene.queue)), scene.ring()), (1, [group])
+    )
+    scene.expect("the number claimed from a lane that was reopened early", _claim_count(scene), 0)
     scene.raw("LSET", starts, 1, claims.now_ms - _HOUR_MS - 1)
     scene.raw("ZADD", scene.keys.resting, 1, group)
     scene.run(jobs.promote(scene.queue))
-    scene.expect("claimed once one start has left the window", _claim_count(scene), 1)
+    scene.expect("the number claimed once one start has left the window", _claim_count(scene), 1)
 
 
-@scenario("lane_pause_for", "Of two pauses with an end the later counts; resume ends it, and promote does in time.")
+@scenario(
+    "lane_pause_for",
+    "Of two timed pauses, the one that ends later applies; resume ends it, and so does promote once it is due.",
+)
 def _lane_pause_for(scene: ScenarioQueue) -> None:
     group = scene.lane("paused")
     scene.jobs(2, group=group)
@@ -71,16 +81,23 @@ def _lane_pause_for(scene: ScenarioQueue) -> None:
     for span_ms in (_HOUR_MS, 3 * _HOUR_MS, 2 * _HOUR_MS):
         scene.run(lanes.pause_for(scene.queue, group, span_ms))
     ends_ms = scene.score("resting", group)
-    scene.expect_between("its end", ends_ms, now_ms + 3 * _HOUR_MS, scene.now_ms() + 3 * _HOUR_MS)
-    scene.expect("claimed", _claim_count(scene), 0)
+    scene.expect_between("the end of the pause", ends_ms, now_ms + 3 * _HOUR_MS, scene.now_ms() + 3 * _HOUR_MS)
+    scene.expect("the number claimed during the pause", _claim_count(scene), 0)
     scene.run(lanes.resume(scene.queue, group))
-    scene.expect("ring and wakes after resume", (scene.ring(), scene.wake_count()), ([group], 2))
+    scene.expect("the lane ring and wakes after resume", (scene.ring(), scene.wake_count()), ([group], 2))
     scene.run(lanes.pause_for(scene.queue, group, 0))
-    scene.expect("promoted, and claimed", (scene.run(jobs.promote(scene.queue)), _claim_count(scene)), (1, 2))
-    scene.expect("rules and limits", (scene.hash(scene.keys.lanes_rules), scene.hash(scene.keys.glimit)), ({}, {}))
+    scene.expect(
+        "the numbers promoted and claimed", (scene.run(jobs.promote(scene.queue)), _claim_count(scene)), (1, 2)
+    )
+    scene.expect(
+        "the lane rules and limits", (scene.hash(scene.keys.lanes_rules), scene.hash(scene.keys.glimit)), ({}, {})
+    )
 
 
-@scenario("lane_wait", "A lane waits for a job that is retried in order, until it leaves; another pause keeps its end.")
+@scenario(
+    "lane_wait",
+    "An ordered lane waits for a retrying job until that job leaves it; a separate pause keeps its own end time.",
+)
 def _lane_wait(scene: ScenarioQueue) -> None:
     group = scene.lane("ordered")
     first, second = scene.jobs(2, group=group)
@@ -92,18 +109,22 @@ def _lane_wait(scene: ScenarioQueue) -> None:
     )
     scene.expect_state(first, "pending", "lane")
     ends_ms = scene.zset(scene.keys.resting)[group]
-    scene.expect_between("the wait's end", ends_ms, now_ms + 2 * _HOUR_MS, scene.now_ms() + 2 * _HOUR_MS)
+    scene.expect_between("the end of the lane's wait", ends_ms, now_ms + 2 * _HOUR_MS, scene.now_ms() + 2 * _HOUR_MS)
     pause = f"{first} {ends_ms - pause_ms} retry".encode()
-    scene.expect("the rules", scene.hash(scene.keys.lanes_rules), {f"{group}:pause": pause})
-    scene.expect("claimed meanwhile", _claim_count(scene), 0)
+    scene.expect("the lane rules", scene.hash(scene.keys.lanes_rules), {f"{group}:pause": pause})
+    scene.expect("the number claimed during the wait", _claim_count(scene), 0)
     scene.run(admin.cancel_job(scene.queue, first))
-    scene.expect("the rest's end without the job", scene.score("resting", group), pause_ms)
-    scene.expect("the rules then", scene.hash(scene.keys.lanes_rules), {f"{group}:pause": b"1"})
+    scene.expect("the end of the pause after the job has left", scene.score("resting", group), pause_ms)
+    scene.expect("the lane rules after the job has left", scene.hash(scene.keys.lanes_rules), {f"{group}:pause": b"1"})
     scene.run(lanes.resume(scene.queue, group))
     scene.expect("the next job", scene.claim().id, second)
 
 
-@scenario("put_off", "A job that is put off has not failed. In order it keeps its place, and its lane waits for it.")
+@scenario(
+    "put_off",
+    "Postponing a job does not count as a failure. In an ordered lane the job keeps its position, and the lane waits "
+    "for it.",
+)
 def _put_off(scene: ScenarioQueue) -> None:
     group = scene.lane("ordered")
     first, _ = scene.jobs(2, group=group)
@@ -111,29 +132,39 @@ def _put_off(scene: ScenarioQueue) -> None:
     scene.run(jobs.put_off(scene.queue, first, scene.claim().token, at_ms=at_ms, in_order=True, hours="at night"))
     scene.expect_state(first, "pending", "lane")
     noted = scene.field(first, "hours"), scene.field(first, "failures")
-    scene.expect("its hours and failures", noted, (b"1 at night", None))
-    scene.expect("the wait's end, and claimed", (scene.score("resting", group), _claim_count(scene)), (at_ms, 0))
-    scene.expect("the wait was ended", scene.run(lanes.end_wait(scene.queue, first)), True)
-    scene.expect("promoted, and the next job", (scene.run(jobs.promote(scene.queue)), scene.claim().id), (1, first))
+    scene.expect("the job's hours and failures", noted, (b"1 at night", None))
+    scene.expect(
+        "the end of the lane's wait and the number claimed",
+        (scene.score("resting", group), _claim_count(scene)),
+        (at_ms, 0),
+    )
+    scene.expect("the reply to ending the wait", scene.run(lanes.end_wait(scene.queue, first)), True)
+    scene.expect(
+        "the number promoted and the next job", (scene.run(jobs.promote(scene.queue)), scene.claim().id), (1, first)
+    )
     scene.run(jobs.put_off(scene.queue, first, 2, at_ms=at_ms))
-    scene.expect("its time when not in order", scene.score("schedule", first), at_ms)
-    scene.expect("claimed then", _claim_count(scene), 1)
+    scene.expect("the job's due time in an unordered lane", scene.score("schedule", first), at_ms)
+    scene.expect("the number claimed from the unordered lane", _claim_count(scene), 1)
 
 
-@scenario("rate_refund", "A job that has not started gives its claim back to both rates, but only in its own window.")
+@scenario(
+    "rate_refund",
+    "The claim of a job that did not start is refunded to the queue's and the lane's rate, but only within the same "
+    "window.",
+)
 def _rate_refund(scene: ScenarioQueue) -> None:
     scene.run(admin.set_rate(scene.queue, 2, period_ms=_HOUR_MS))
     _send(scene, scene.lane("ruled"), f"0 2 {_HOUR_MS}", 5)
     claims = scene.run(jobs.claim_many(scene.queue, 10))
     first, second = (jobs.put_off(scene.queue, job.id, job.token, delay_ms=_HOUR_MS) for job in claims.jobs)
     scene.run(claim_time.for_put_off(first, claims.now_ms - 1, refund=True))
-    scene.expect("the queue's rate is still spent", scene.run(admin.rate_ttl(scene.queue)) > 0, True)
+    scene.expect("whether the queue's rate limit is still used up", scene.run(admin.rate_ttl(scene.queue)) > 0, True)
     refund = claim_time.for_put_off(second, claims.now_ms, refund=True)
     scene.run(refund)
     scene.expect_refused(refund, "EMQSTATE delay not active")
-    scene.expect("claimed after one refund", _claim_count(scene), 1)
+    scene.expect("the number claimed after one refund", _claim_count(scene), 1)
     scene.run(admin.set_rate(scene.queue, 9, period_ms=_HOUR_MS))
-    scene.expect("claimed under the lane's rate alone", _claim_count(scene), 0)
+    scene.expect("the number claimed under the lane's rate alone", _claim_count(scene), 0)
 
 
 @scenario("lane_turns", "A lane of weight w gets w jobs in a row, however many jobs each claim asks for.")
@@ -143,4 +174,6 @@ def _lane_turns(scene: ScenarioQueue) -> None:
     scene.jobs(7, group=heavy)
     scene.jobs(3, group=light)
     served = [job.group for n in (1, 1, 3, 5) for job in scene.run(jobs.claim_many(scene.queue, n)).jobs]
-    scene.expect("the order", served, [*[heavy] * 3, light, *[heavy] * 3, light, heavy, light])
+    scene.expect(
+        "the order in which the lanes were served", served, [*[heavy] * 3, light, *[heavy] * 3, light, heavy, light]
+    )

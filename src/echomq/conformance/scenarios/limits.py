@@ -16,25 +16,25 @@ def _queue_pause(scene: ScenarioQueue) -> None:
     first = scene.job()
     scene.jobs(1, group=scene.lane("pause"))
     scene.run(admin.pause_queue(scene.queue))
-    scene.expect("meta", scene.hash(scene.keys.meta), {"paused": b"1"})
-    scene.expect("a claim", scene.run(jobs.claim(scene.queue)), None)
-    scene.expect("a lane claim", scene.run(lanes.claim(scene.queue)), None)
-    scene.expect("why", scene.run(jobs.claim_many(scene.queue, 5)).idle, Idle.PAUSED)
+    scene.expect("the meta hash", scene.hash(scene.keys.meta), {"paused": b"1"})
+    scene.expect("the reply to a claim", scene.run(jobs.claim(scene.queue)), None)
+    scene.expect("the reply to a lane claim", scene.run(lanes.claim(scene.queue)), None)
+    scene.expect("the reason for the empty claim", scene.run(jobs.claim_many(scene.queue, 5)).idle, Idle.PAUSED)
     verdict = scene.run(jobs.enqueue(scene.queue, scene.mint(), b"p"))
-    scene.expect("an admission", verdict, Admission.ADMITTED)
-    scene.expect("a completion", scene.run(jobs.complete(scene.queue, running.id, 1)), Completion.RETIRED)
+    scene.expect("the reply to an enqueue", verdict, Admission.ADMITTED)
+    scene.expect("the reply to a completion", scene.run(jobs.complete(scene.queue, running.id, 1)), Completion.RETIRED)
     scene.raw("HSET", scene.keys.meta, "paused", "no")
-    scene.expect("any value pauses", scene.run(jobs.claim(scene.queue)), None)
+    scene.expect("the reply to a claim when paused has any value", scene.run(jobs.claim(scene.queue)), None)
     scene.run(admin.resume_queue(scene.queue))
-    scene.expect("meta", scene.hash(scene.keys.meta), {})
-    scene.expect("the claim", scene.claim().id, first)
+    scene.expect("the meta hash", scene.hash(scene.keys.meta), {})
+    scene.expect("the job claimed after resume", scene.claim().id, first)
 
 
-@scenario("rate", "The gate check is refused at the concurrency ceiling and passes below it.")
+@scenario("rate", "The gate check is refused at the concurrency limit and passes below it.")
 def _rate(scene: ScenarioQueue) -> None:
     scene.run(admin.gate(scene.queue))
     scene.run(admin.set_ceiling(scene.queue, 2))
-    scene.expect("meta", scene.hash(scene.keys.meta), {"concurrency": b"2"})
+    scene.expect("the meta hash", scene.hash(scene.keys.meta), {"concurrency": b"2"})
     job = scene.active_job()
     scene.run(admin.gate(scene.queue))
     scene.active_job()
@@ -43,20 +43,20 @@ def _rate(scene: ScenarioQueue) -> None:
     scene.run(admin.gate(scene.queue))
 
 
-@scenario("ceiling_claim", "A claim takes only as many jobs as fit under the queue's concurrency ceiling.")
+@scenario("ceiling_claim", "A claim takes only as many jobs as fit under the queue's concurrency limit.")
 def _ceiling_claim(scene: ScenarioQueue) -> None:
     scene.run(admin.set_ceiling(scene.queue, 2))
     ids = scene.jobs(3)
     scene.jobs(1, group=scene.lane("ceiling"))
     claims = scene.run(jobs.claim_many(scene.queue, 9))
-    scene.expect("claimed and why no more", (len(claims.jobs), claims.idle), (2, Idle.CEILING))
-    scene.expect("a claim", scene.run(jobs.claim(scene.queue)), None)
-    scene.expect("a lane claim", scene.run(lanes.claim(scene.queue)), None)
+    scene.expect("the number claimed and the reason for stopping", (len(claims.jobs), claims.idle), (2, Idle.CEILING))
+    scene.expect("the reply to a claim", scene.run(jobs.claim(scene.queue)), None)
+    scene.expect("the reply to a lane claim", scene.run(lanes.claim(scene.queue)), None)
     scene.run(jobs.complete(scene.queue, claims.jobs[0].id, 1))
-    scene.expect("after a completion", len(scene.run(jobs.claim_many(scene.queue, 9)).jobs), 1)
+    scene.expect("the number claimed after a completion", len(scene.run(jobs.claim_many(scene.queue, 9)).jobs), 1)
     scene.run(admin.set_ceiling(scene.queue, None))
-    scene.expect("the rest", len(scene.run(jobs.claim_many(scene.queue, 9)).jobs), 1)
-    scene.expect("pending", set(scene.members(scene.keys.pending)) & set(ids), set())
+    scene.expect("the number of remaining jobs claimed", len(scene.run(jobs.claim_many(scene.queue, 9)).jobs), 1)
+    scene.expect("the pending set", set(scene.members(scene.keys.pending)) & set(ids), set())
 
 
 @scenario(
@@ -67,28 +67,32 @@ def _rate_limit(scene: ScenarioQueue) -> None:
     scene.jobs(6)
     before = scene.now_ms()
     claims = scene.run(jobs.claim_many(scene.queue, 2))
-    scene.expect("claimed and why", (len(claims.jobs), claims.idle), (2, None))
-    scene.expect("the spent budget", scene.raw("GET", scene.keys.limiter), b"2")
-    scene.expect_between("its PTTL", scene.raw("PTTL", scene.keys.limiter), 1, _PERIOD_MS)
+    scene.expect("the number claimed and the reason for stopping", (len(claims.jobs), claims.idle), (2, None))
+    scene.expect("the rate limiter's count", scene.raw("GET", scene.keys.limiter), b"2")
+    scene.expect_between("the rate limiter's PTTL", scene.raw("PTTL", scene.keys.limiter), 1, _PERIOD_MS)
     claims = scene.run(jobs.claim_many(scene.queue, 4))
-    scene.expect("claimed and why no more", (len(claims.jobs), claims.idle), (1, Idle.RATE))
-    scene.expect_between("the next instant", claims.next_at_ms, before + _PERIOD_MS, scene.now_ms() + _PERIOD_MS + 1)
-    scene.expect("a claim", scene.run(jobs.claim(scene.queue)), None)
-    scene.expect("a lane claim", scene.run(lanes.claim(scene.queue)), None)
+    scene.expect("the number claimed and the reason for stopping", (len(claims.jobs), claims.idle), (1, Idle.RATE))
+    scene.expect_between("the next claim time", claims.next_at_ms, before + _PERIOD_MS, scene.now_ms() + _PERIOD_MS + 1)
+    scene.expect("the reply to a claim", scene.run(jobs.claim(scene.queue)), None)
+    scene.expect("the reply to a lane claim", scene.run(lanes.claim(scene.queue)), None)
     scene.raw("PEXPIRE", scene.keys.limiter, 1)
-    scene.until("the window ends", lambda: not scene.raw("EXISTS", scene.keys.limiter))
-    scene.expect("in the next window", len(scene.run(jobs.claim_many(scene.queue, 9)).jobs), 3)
+    scene.until("the rate window to end", lambda: not scene.raw("EXISTS", scene.keys.limiter))
+    scene.expect("the number claimed in the next window", len(scene.run(jobs.claim_many(scene.queue, 9)).jobs), 3)
 
 
 @scenario(
-    "rate_consult", "The rate TTL is the limiter's PTTL once the limit is reached, else 0; asking uses up nothing."
+    "rate_consult",
+    "The rate TTL is the limiter's PTTL once the limit is reached, and 0 before; reading it does not count against the "
+    "limit.",
 )
 def _rate_consult(scene: ScenarioQueue) -> None:
-    scene.expect("without a limiter", scene.run(admin.rate_ttl(scene.queue, n=1)), 0)
+    scene.expect("the rate TTL without a limiter", scene.run(admin.rate_ttl(scene.queue, n=1)), 0)
     scene.raw("SET", scene.keys.limiter, "5", "PX", _PERIOD_MS)
-    scene.expect("below", scene.run(admin.rate_ttl(scene.queue, n=6)), 0)
-    scene.expect_between("at the budget", scene.run(admin.rate_ttl(scene.queue, n=5)), 1, _PERIOD_MS)
-    scene.expect("without a budget", scene.run(admin.rate_ttl(scene.queue)), 0)
+    scene.expect("the rate TTL below the limit", scene.run(admin.rate_ttl(scene.queue, n=6)), 0)
+    scene.expect_between("the rate TTL at the limit", scene.run(admin.rate_ttl(scene.queue, n=5)), 1, _PERIOD_MS)
+    scene.expect("the rate TTL without a limit", scene.run(admin.rate_ttl(scene.queue)), 0)
     scene.raw("HSET", scene.keys.meta, "max", "4")
-    scene.expect_between("at meta's", scene.run(admin.rate_ttl(scene.queue)), 1, _PERIOD_MS)
-    scene.expect("the limiter", scene.raw("GET", scene.keys.limiter), b"5")
+    scene.expect_between(
+        "the rate TTL at the limit stored in meta", scene.run(admin.rate_ttl(scene.queue)), 1, _PERIOD_MS
+    )
+    scene.expect("the rate limiter's count", scene.raw("GET", scene.keys.limiter), b"5")

@@ -40,7 +40,7 @@ def _release_and_claim(scene: ScenarioQueue, job: Claimed) -> Claimed:
 
 
 def _expect_due(scene: ScenarioQueue, when: str, count: int) -> None:
-    scene.expect(f"the jobs that are due {when}", scene.run(jobs.promote(scene.queue)), count)
+    scene.expect(f"the number of jobs due {when}", scene.run(jobs.promote(scene.queue)), count)
 
 
 def _gather(scene: ScenarioQueue, parent: Claimed, *policies: OnDeath) -> None:
@@ -50,49 +50,61 @@ def _gather(scene: ScenarioQueue, parent: Claimed, *policies: OnDeath) -> None:
     scene.run(admission.admit_many(scene.queue, ids, [b"c"] * len(ids), options))
 
 
-@scenario("memo", "A step's first value stays and a cursor's last, until the job's row is deleted.")
+@scenario("memo", "A step keeps its first value and a cursor keeps its latest, until the job's row is deleted.")
 def _memo(scene: ScenarioQueue) -> None:
     job = scene.active_job()
     scene.expect("a new job's memo", _load(scene, job), {})
     for value, was_there in ((b"first", False), (b"second", True)):
-        scene.expect("whether it was there", scene.run(_put(scene, job, "step:a", value))[1], was_there)
+        scene.expect("whether the entry already existed", scene.run(_put(scene, job, "step:a", value))[1], was_there)
         scene.run(_put(scene, job, "cursor:a", value))
     job = _release_and_claim(scene, job)
-    scene.expect("the memo", _load(scene, job), {"step:a": b"first", "cursor:a": b"second"})
+    scene.expect("the job's memo", _load(scene, job), {"step:a": b"first", "cursor:a": b"second"})
     scene.expect_refused(_put(scene, job, "step:b", _MAX_MEMO_BYTES * b"x"), "EMQSTATE memo is full")
     scene.run(jobs.complete(scene.queue, job.id, job.token))
-    scene.expect("the row", scene.row(job.id), {})
+    scene.expect("the job's row", scene.row(job.id), {})
 
 
-@scenario("memo_fence", "Only the holder of the token uses the memo, and it learns when to start no other step.")
+@scenario(
+    "memo_fence", "Only the holder of the token can use the memo, and the reply tells it when to stop starting steps."
+)
 def _memo_fence(scene: ScenarioQueue) -> None:
     old = scene.active_job()
     job = _release_and_claim(scene, old)
     scene.expect_refused(_put(scene, old, "step:a", b""), "EMQSTALE step token mismatch")
     scene.expect_refused(memo.load(scene.queue, old.id, old.attempts, old.payload), "EMQSTALE step token mismatch")
     check = memo.check(scene.queue, job.id, job.attempts)
-    scene.expect_between("the rest of the lease", scene.run(check).lease_left_ms, 1, jobs.LEASE_MS)
-    scene.expect("the standing at first", scene.run(check)[1:], (False, ""))
+    scene.expect_between("the time left on the lease", scene.run(check).lease_left_ms, 1, jobs.LEASE_MS)
+    scene.expect("the job's initial stop and cancel status", scene.run(check)[1:], (False, ""))
     scene.run(lapses.mark_lapse_cause(scene.queue, [job], "stopping"))
     scene.run(admin.cancel_job(scene.queue, job.id))
     scene.expire_leases(job.id)
-    scene.expect("the standing", scene.run(_put(scene, job, "step:a", b""))[0], memo.Standing(0, True, "cancelled"))
+    scene.expect(
+        "the job's lease, stop and cancel status",
+        scene.run(_put(scene, job, "step:a", b""))[0],
+        memo.Standing(0, True, "cancelled"),
+    )
 
 
-@scenario("memo_payload", "The first record ends the expiry. Another payload voids all entries but the signals.")
+@scenario(
+    "memo_payload",
+    "Recording the first entry removes the job's expiry. A changed payload invalidates all entries except signals.",
+)
 def _memo_payload(scene: ScenarioQueue) -> None:
     job = scene.active_job(_EXPIRING)
     _load(scene, job)
     scene.run(_put(scene, job, "step:a", b"1"))
     scene.run(_signal(scene, job, "s"))
     job = _release_and_claim(scene, job)
-    scene.expect("the payload", job.payload, b'{"v":1,"job":"j"}')
-    scene.expect("the memo", _load(scene, job), {"step:a": b"1", "signal:s": b"1"})
+    scene.expect("the job's payload", job.payload, b'{"v":1,"job":"j"}')
+    scene.expect("the job's memo", _load(scene, job), {"step:a": b"1", "signal:s": b"1"})
     scene.run(admin.update_data(scene.queue, job.id, b"other"))
-    scene.expect("the memo for another payload", _load(scene, _release_and_claim(scene, job)), {"signal:s": b"1"})
+    scene.expect("the memo after the payload changed", _load(scene, _release_and_claim(scene, job)), {"signal:s": b"1"})
 
 
-@scenario("suspend", "A waiting job is scheduled and takes no place in its lane. Its next run finds the wait over.")
+@scenario(
+    "suspend",
+    "A waiting job is scheduled and does not count against its lane's limit. Its next run finds that the wait is over.",
+)
 def _suspended(scene: ScenarioQueue) -> None:
     job = scene.active_job(group=scene.lane("a"))
     scene.stall(job.id)
@@ -100,39 +112,46 @@ def _suspended(scene: ScenarioQueue) -> None:
     _suspend(scene, job, "sleep:a")
     scene.expect_state(job.id, "scheduled", "schedule")
     scene.expect("the lane's active jobs", scene.hash(scene.keys.gactive), {})
-    scene.expect("its stalls", scene.field(job.id, "stalled"), None)
+    scene.expect("the job's stall count", scene.field(job.id, "stalled"), None)
     scene.expect_refused(memo.load(scene.queue, job.id, job.attempts, job.payload), "EMQSTALE step not active")
     due = scene.score("schedule", job.id)
     scene.run(admin.cancel_job(scene.queue, job.id))
     scene.run(admin.reprocess_job(scene.queue, job.id))
-    scene.expect("its time after a death", scene.score("schedule", job.id), due)
+    scene.expect("the job's due time after a cancel and a reprocess", scene.score("schedule", job.id), due)
     scene.make_due(job.id)
     _expect_due(scene, "after the wait", 1)
-    scene.expect("the memo", _load(scene, scene.claim()), {"sleep:a": b""})
+    scene.expect("the job's memo", _load(scene, scene.claim()), {"sleep:a": b""})
 
 
-@scenario("signal", "The first signal of a name wakes its job whenever it comes, unless the job has gone on without.")
+@scenario(
+    "signal",
+    "The first signal with a given name wakes its job whenever it arrives, unless the job has continued without it.",
+)
 def _signals(scene: ScenarioQueue) -> None:
     job = scene.active_job()
-    scene.expect("an early signal", scene.run(_signal(scene, job, "early")), True)
+    scene.expect("the reply to an early signal", scene.run(_signal(scene, job, "early")), True)
     _suspend(scene, job, "signal:early")
     _expect_due(scene, "with a signal that came first", 1)
     _load(scene, job := scene.claim())
     _suspend(scene, job, "signal:awaited")
     scene.run(_signal(scene, job, "other"))
     _expect_due(scene, "after another signal", 0)
-    scene.expect("two of a name", [scene.run(_signal(scene, job, "awaited", n)) for n in (b"1", b"2")], [True, False])
+    scene.expect(
+        "the replies to two signals with the same name",
+        [scene.run(_signal(scene, job, "awaited", n)) for n in (b"1", b"2")],
+        [True, False],
+    )
     _expect_due(scene, "after the awaited signal", 1)
-    scene.expect("its value", _load(scene, job := scene.claim())["signal:awaited"], b"1")
+    scene.expect("the signal's value", _load(scene, job := scene.claim())["signal:awaited"], b"1")
     _suspend(scene, job, "signal:late")
     scene.make_due(job.id)
     _expect_due(scene, "after the timeout", 1)
-    scene.expect("the value of a timeout", _load(scene, job := scene.claim())["signal:late"], b"")
-    scene.expect("a late signal", scene.run(_signal(scene, job, "late")), False)
+    scene.expect("the value recorded for a timeout", _load(scene, job := scene.claim())["signal:late"], b"")
+    scene.expect("the reply to a late signal", scene.run(_signal(scene, job, "late")), False)
     scene.expect_refused(_signal(scene, job, "large", _MAX_MEMO_BYTES * b"x"), "EMQSTATE memo is full")
     scene.run(jobs.complete(scene.queue, job.id, job.token))
-    with scene.expect_unchanged("a signal for a job that is gone"):
-        scene.expect("its reply", scene.run(_signal(scene, job, "gone")), False)
+    with scene.expect_unchanged("a signal for a missing job"):
+        scene.expect("the reply to a signal for a missing job", scene.run(_signal(scene, job, "gone")), False)
 
 
 @scenario("signal_again", "A job that waits for a signal again keeps its timeouts, and can be signalled once more.")
@@ -142,18 +161,22 @@ def _signals_again(scene: ScenarioQueue) -> None:
     scene.make_due(job.id)
     _expect_due(scene, "after the timeout", 1)
     _load(scene, job := scene.claim())
-    scene.expect("a late signal", scene.run(_signal(scene, job, "s")), False)
+    scene.expect("the reply to a late signal", scene.run(_signal(scene, job, "s")), False)
     for _ in range(2):
         scene.run(memo.signal_again(scene.queue, job.id, job.attempts, "signal:s", "timeout:s:1"))
-    scene.expect("a signal for the second wait", scene.run(_signal(scene, job, "s")), True)
-    with scene.expect_unchanged("waiting again for a signal that has come"):
+    scene.expect("the reply to a signal for the second wait", scene.run(_signal(scene, job, "s")), True)
+    with scene.expect_unchanged("waiting again for a signal that has arrived"):
         scene.run(memo.signal_again(scene.queue, job.id, job.attempts, "signal:s", "timeout:s:2"))
     stale = memo.signal_again(scene.queue, job.id, job.attempts - 1, "signal:s", "timeout:s:2")
     scene.expect_refused(stale, "EMQSTALE step token mismatch")
-    scene.expect("the memo", _load(scene, job), {"timeout:s:1": b"", "signal:s": b"1"})
+    scene.expect("the job's memo", _load(scene, job), {"timeout:s:1": b"", "signal:s": b"1"})
 
 
-@scenario("gather", "A job that gathers is due when its last child has ended or one has failed it, even while it ran.")
+@scenario(
+    "gather",
+    "A job that gathers becomes due when its last child finishes or a child fails it, even if that happened while it "
+    "ran.",
+)
 def _gathers(scene: ScenarioQueue) -> None:
     parent = scene.active_job()
     _gather(scene, parent, OnDeath.IGNORE, OnDeath.FAIL_PARENT)
@@ -173,7 +196,7 @@ def _gathers(scene: ScenarioQueue) -> None:
     scene.expect("the parent's keys", [key for key in scene.existing_keys() if parent.id in key], [])
 
 
-@scenario("memo_dedup", "A job that has begun counts as running: a replacing send follows it.")
+@scenario("memo_dedup", "A job that has started counts as running, so a send with replace adds a new job after it.")
 def _memo_dedup(scene: ScenarioQueue) -> None:
     scene.key("de:k")
     first, second = scene.mint_many(2)
@@ -181,6 +204,10 @@ def _memo_dedup(scene: ScenarioQueue) -> None:
     _suspend(scene, scene.claim(), "sleep:a")
     due = scene.score("schedule", first)
     admitted = scene.run(admission.admit(scene.queue, second, b"second", dedup=Dedup("k", replace=True)))
-    scene.expect("the verdict", admitted.verdict, Admission.SCHEDULED)
-    scene.expect("the sleeper", (scene.field(first, "payload"), scene.score("schedule", first)), (b"first", due))
-    scene.expect("whom the new job follows", scene.field(second, "behind"), first.encode())
+    scene.expect("the reply", admitted.verdict, Admission.SCHEDULED)
+    scene.expect(
+        "the sleeping job's payload and due time",
+        (scene.field(first, "payload"), scene.score("schedule", first)),
+        (b"first", due),
+    )
+    scene.expect("the job that the new job follows", scene.field(second, "behind"), first.encode())

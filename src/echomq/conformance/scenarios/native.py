@@ -47,7 +47,7 @@ def _wire_used(scene: ScenarioQueue) -> None:
         before = _command_counts(scene)
         scene.outcome(call)
         scene.expect(
-            f"calls of {counted} for {script.name}",
+            f"whether {script.name} was sent as {counted}",
             _command_counts(scene).get(counted, 0) > before.get(counted, 0),
             True,
         )
@@ -73,7 +73,7 @@ def _sample_call(scene: ScenarioQueue, name: str) -> Call[Any]:
 
 def _refusal(scene: ScenarioQueue, *words: Arg) -> str:
     """Return the error for a raw command, and check that it wrote nothing."""
-    with scene.expect_unchanged(f"{words[0]!r}, refused"):
+    with scene.expect_unchanged(f"a refused {words[0]!r}"):
         try:
             reply = str(scene.raw(*words))
         except ServerError as error:
@@ -91,30 +91,38 @@ def _falls_back_to_script(scene: ScenarioQueue) -> None:
     scene.make_due(flat)
     if scene.target.wire == 6:
         message = _refusal(scene, "EMQ.PROMOTE", 2, scene.keys.schedule, scene.keys.pending, scene.keys.base, 10)
-        scene.expect("EMQ.PROMOTE", message, "EMQSTATE promote lane not native")
-    scene.expect("promoted", scene.run(jobs.promote(scene.queue)), 2)
+        scene.expect("the error from EMQ.PROMOTE", message, "EMQSTATE promote lane not native")
+    scene.expect("the number promoted", scene.run(jobs.promote(scene.queue)), 2)
     scene.expect_state(job_id, "pending", "lane")
     scene.expect_state(flat, "pending", "pending")
-    scene.expect("the ring", scene.ring(), [group])
+    scene.expect("the lane ring", scene.ring(), [group])
     running = [scene.claim(), scene.claim()]
     (grouped,) = (job for job in running if job.group)
     if scene.target.wire == 6:
         keys = (scene.row_key(job_id), scene.keys.active, scene.keys.schedule)
         message = _refusal(scene, "EMQ.DELAY", 3, *keys, job_id, grouped.token, "in", FAR_MS)
-        scene.expect("EMQ.DELAY", message, "EMQSTATE delay lane not native")
+        scene.expect("the error from EMQ.DELAY", message, "EMQSTATE delay lane not native")
     scene.run(jobs.delay(scene.queue, job_id, grouped.token, delay_ms=FAR_MS))
     scene.expect_state(job_id, "scheduled", "schedule")
-    scene.expect("gactive", scene.hash(scene.keys.gactive), {})
-    scene.expect("to an instant", scene.run(jobs.reschedule(scene.queue, job_id, at_ms=PAST)), Rescheduling.MOVED)
+    scene.expect("the lanes' active counts (gactive)", scene.hash(scene.keys.gactive), {})
+    scene.expect(
+        "the reply to rescheduling for a given time",
+        scene.run(jobs.reschedule(scene.queue, job_id, at_ms=PAST)),
+        Rescheduling.MOVED,
+    )
     (ungrouped,) = (job for job in running if not job.group)
     scene.run(admin.cancel_job(scene.queue, flat))
     if scene.target.wire == 6:
         keys = (scene.row_key(flat), scene.keys.active, scene.keys.schedule)
         message = _refusal(scene, "EMQ.DELAY", 3, *keys, flat, ungrouped.token, "in", FAR_MS)
-        scene.expect("EMQ.DELAY of a cancelled job", message, "EMQSTATE delay job not native")
-    scene.expect("delayed", scene.run(jobs.delay(scene.queue, flat, ungrouped.token, delay_ms=FAR_MS)), RetryReply.DEAD)
+        scene.expect("the error from EMQ.DELAY for a cancelled job", message, "EMQSTATE delay job not native")
+    scene.expect(
+        "the reply to delay",
+        scene.run(jobs.delay(scene.queue, flat, ungrouped.token, delay_ms=FAR_MS)),
+        RetryReply.DEAD,
+    )
     many = [jobs.promote(scene.queue), jobs.promote(scene.queue)]
-    scene.expect("promoted in one round trip", scene.target.conn.run_many(many), [1, 0])
+    scene.expect("the numbers promoted in one round trip", scene.target.conn.run_many(many), [1, 0])
     scene.expect_state(job_id, "pending", "lane")
 
 
@@ -181,7 +189,9 @@ def _run_calls(
         yield call.verb, (answer, content)
 
 
-@scenario("wires_agree", "For the same input a native command and its script answer alike and leave the same state.")
+@scenario(
+    "wires_agree", "For the same input, a native command and its script return the same reply and leave the same state."
+)
 def _wires_agree(scene: ScenarioQueue) -> None:
     for script in twins():
         scene.require_command(script.native, "native module")
@@ -189,4 +199,4 @@ def _wires_agree(scene: ScenarioQueue) -> None:
     scripted = _run_calls(scene.neighbour(), ids, _by_script)
     native = _run_calls(scene.neighbour(), ids, _by_command)
     for step, (script_step, native_step) in enumerate(zip_longest(scripted, native), 1):
-        scene.expect(f"step {step}, a native {script_step[0]}", native_step, script_step)
+        scene.expect(f"the outcome of step {step}, a native {script_step[0]}", native_step, script_step)

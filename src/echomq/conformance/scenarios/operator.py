@@ -27,7 +27,11 @@ def dead_job(scene: ScenarioQueue, error: str = "fatal", *, group: str = "") -> 
     return job.id
 
 
-@scenario("counts", "The counts are those of flat pending, active, schedule and dead, and of both terminal counters.")
+@scenario(
+    "counts",
+    "The counts cover pending jobs without a lane, active, scheduled and dead jobs, and the completed and failed "
+    "counters.",
+)
 def _counts(scene: ScenarioQueue) -> None:
     dead_job(scene)
     for job in [scene.active_job() for _ in range(3)]:
@@ -40,8 +44,8 @@ def _counts(scene: ScenarioQueue) -> None:
     counts = scene.run(metrics.counts(scene.queue))
     names = ("pending", "active", "schedule", "dead")
     cards = [scene.raw("ZCARD", scene.keys.base + name) for name in names]
-    scene.expect("the server's own", cards, [4, 2, 1, 1])
-    scene.expect("the counts", astuple(counts), (4, 2, 1, 1, 3, 1))
+    scene.expect("the sizes of the sets on the server", cards, [4, 2, 1, 1])
+    scene.expect("the reported counts", astuple(counts), (4, 2, 1, 1, 3, 1))
 
 
 @scenario(
@@ -61,7 +65,7 @@ def _state(scene: ScenarioQueue) -> None:
         scene.scheduled_job(): State.SCHEDULED,
     }
     seen = {job_id: scene.run(metrics.state(scene.queue, job_id)) for job_id in wanted}
-    scene.expect("the states", list(seen.values()), list(wanted.values()))
+    scene.expect("the jobs' states", list(seen.values()), list(wanted.values()))
 
 
 @scenario(
@@ -73,11 +77,11 @@ def _unknown_state(scene: ScenarioQueue) -> None:
     stray = scene.mint()
     scene.raw("HSET", scene.row_key(stray), "state", "pending", "attempts", "0", "payload", "p")
     states = [scene.run(metrics.state(scene.queue, job_id)) for job_id in (stray, scene.mint())]
-    scene.expect("the states", states, [State.UNKNOWN, State.ABSENT])
-    scene.expect("a count by its name", scene.run(metrics.count(scene.queue, "pending")), 0)
+    scene.expect("the jobs' states", states, [State.UNKNOWN, State.ABSENT])
+    scene.expect("the count of the pending state", scene.run(metrics.count(scene.queue, "pending")), 0)
     with suppress(InvalidInputError):
         metrics.count(scene.queue, "sleeping")
-        raise ContractBrokenError("a state named sleeping was counted")
+        raise ContractBrokenError("counting the invalid state 'sleeping' did not raise an error")
 
 
 @scenario("metrics", "Refused calls and missing, retried or released jobs count as neither completed nor failed.")
@@ -87,23 +91,25 @@ def _metrics(scene: ScenarioQueue) -> None:
     scene.outcome(jobs.complete(scene.queue, scene.mint(), 1))
     scene.run(jobs.release(scene.queue, job.id, 1))
     scene.run(jobs.retry(scene.queue, scene.claim().id, 2, delay_ms=0, max_attempts=9, error="e"))
-    scene.expect("completed and failed", (scene.count("completed"), scene.count("failed")), (0, 0))
+    scene.expect("the completed and failed counters", (scene.count("completed"), scene.count("failed")), (0, 0))
     scene.make_due(job.id)
     scene.run(jobs.promote(scene.queue))
     scene.claim()
     verdicts = [scene.run(jobs.complete(scene.queue, job.id, 3)) for _ in range(2)]
-    scene.expect("the verdicts", verdicts, [Completion.RETIRED, Completion.GONE])
-    scene.expect("completed", scene.count("completed"), 1)
+    scene.expect("the replies", verdicts, [Completion.RETIRED, Completion.GONE])
+    scene.expect("the completed counter", scene.count("completed"), 1)
 
 
 @scenario("update_data", "A job's payload can be replaced while it has a row; the rest of the row stays.")
 def _update_data(scene: ScenarioQueue) -> None:
     job_id, gone = scene.job(b"old"), scene.mint()
     wanted = scene.row(job_id) | {"payload": b"new\0\xff"}
-    scene.expect("updated", scene.run(admin.update_data(scene.queue, job_id, b"new\0\xff")), True)
-    scene.expect("the row", scene.row(job_id), wanted)
-    scene.expect("without a row", scene.run(admin.update_data(scene.queue, gone, b"new")), False)
-    scene.expect("the row of none", scene.row(gone), {})
+    scene.expect(
+        "the reply to updating the payload", scene.run(admin.update_data(scene.queue, job_id, b"new\0\xff")), True
+    )
+    scene.expect("the job's row", scene.row(job_id), wanted)
+    scene.expect("the reply for a missing job", scene.run(admin.update_data(scene.queue, gone, b"new")), False)
+    scene.expect("the row of a missing job", scene.row(gone), {})
     scene.expect("the claimed payload", scene.claim().payload, b"new\0\xff")
 
 
@@ -111,12 +117,14 @@ def _update_data(scene: ScenarioQueue) -> None:
 def _job_logs(scene: ScenarioQueue) -> None:
     job_id, gone = scene.job(), scene.mint()
     kept = [scene.run(admin.add_log(scene.queue, job_id, f"line {n}", keep=3)) for n in range(5)]
-    scene.expect("lines kept", kept, [1, 2, 3, 3, 3])
-    scene.expect("the list", scene.items(scene.row_key(job_id, ":logs")), ["line 2", "line 3", "line 4"])
-    scene.expect("without a bound", scene.run(admin.add_log(scene.queue, job_id, "more")), 4)
-    scene.expect("the read", scene.run(admin.logs(scene.queue, job_id)), ("line 2", "line 3", "line 4", "more"))
-    scene.expect("without a row", scene.run(admin.add_log(scene.queue, gone, "line")), None)
-    scene.expect("its list", scene.items(scene.row_key(gone, ":logs")), [])
+    scene.expect("the number of log lines kept", kept, [1, 2, 3, 3, 3])
+    scene.expect("the stored log", scene.items(scene.row_key(job_id, ":logs")), ["line 2", "line 3", "line 4"])
+    scene.expect("the number of log lines without a limit", scene.run(admin.add_log(scene.queue, job_id, "more")), 4)
+    scene.expect(
+        "the log lines read", scene.run(admin.logs(scene.queue, job_id)), ("line 2", "line 3", "line 4", "more")
+    )
+    scene.expect("the reply for a missing job", scene.run(admin.add_log(scene.queue, gone, "line")), None)
+    scene.expect("the log of a missing job", scene.items(scene.row_key(gone, ":logs")), [])
 
 
 @scenario(
@@ -127,18 +135,18 @@ def _reprocess(scene: ScenarioQueue) -> None:
     job_id = dead_job(scene)
     scene.raw("HSET", scene.row_key(job_id), "stalled", "2")
     scene.clear_wakes()
-    scene.expect("reprocessed", scene.run(admin.reprocess_job(scene.queue, job_id)), True)
+    scene.expect("the reply to reprocess", scene.run(admin.reprocess_job(scene.queue, job_id)), True)
     scene.expect_state(job_id, "pending", "pending")
-    scene.expect("the row", scene.row(job_id), {"state": b"pending", "attempts": b"1", "payload": b"p"})
-    scene.expect("the wakes", scene.wake_count(), 1)
+    scene.expect("the job's row", scene.row(job_id), {"state": b"pending", "attempts": b"1", "payload": b"p"})
+    scene.expect("the number of wakes", scene.wake_count(), 1)
     scene.expect_refused(admin.reprocess_job(scene.queue, job_id), "EMQSTATE not dead")
-    scene.expect("without a row", scene.run(admin.reprocess_job(scene.queue, scene.mint())), False)
+    scene.expect("the reply for a missing job", scene.run(admin.reprocess_job(scene.queue, scene.mint())), False)
     group = scene.lane("life")
     scene.claim()
     grouped = dead_job(scene, group=group)
     scene.run(admin.reprocess_job(scene.queue, grouped))
     scene.expect_state(grouped, "pending", "lane")
-    scene.expect("the ring", scene.ring(), [group])
+    scene.expect("the lane ring", scene.ring(), [group])
 
 
 @scenario("reprocess_parent", "A reprocessed parent with unfinished children waits for them again.")
@@ -148,7 +156,7 @@ def _reprocess_parent(scene: ScenarioQueue) -> None:
     scene.expect_state(parent, "dead", "dead")
     scene.run(admin.reprocess_job(scene.queue, parent))
     scene.expect_state(parent, "awaiting_children", "")
-    scene.expect("its error", scene.field(parent, "last_error"), None)
+    scene.expect("the parent's last error", scene.field(parent, "last_error"), None)
 
 
 @scenario("cancel", "Cancelling makes a waiting job dead at once; an active job gets a cancel request in its row.")
@@ -156,18 +164,24 @@ def _cancel(scene: ScenarioQueue) -> None:
     group = scene.lane("cancel")
     for job_id in (scene.job(), scene.scheduled_job(), scene.job(group=group)):
         verdict = scene.run(admin.cancel_job(scene.queue, job_id, reason="not needed"))
-        scene.expect("the verdict", verdict, Cancellation.DEAD)
+        scene.expect("the reply", verdict, Cancellation.DEAD)
         scene.expect_state(job_id, "dead", "dead")
-        scene.expect("the error", scene.field(job_id, "last_error"), b"cancelled: not needed")
+        scene.expect("the job's last error", scene.field(job_id, "last_error"), b"cancelled: not needed")
     dead = dead_job(scene)
-    scene.expect("a dead job", scene.run(admin.cancel_job(scene.queue, dead)), Cancellation.DEAD)
-    scene.expect("how it died", scene.field(dead, "last_error"), b"fatal")
+    scene.expect(
+        "the reply to cancelling a dead job", scene.run(admin.cancel_job(scene.queue, dead)), Cancellation.DEAD
+    )
+    scene.expect("the dead job's last error", scene.field(dead, "last_error"), b"fatal")
     running = scene.active_job()
     request = admin.cancel_job(scene.queue, running.id)
-    scene.expect("active", scene.run(request), Cancellation.REQUESTED)
+    scene.expect("the reply to cancelling an active job", scene.run(request), Cancellation.REQUESTED)
     scene.expect_state(running.id, "active", "active")
     scene.expect("the cancel request in the row", scene.field(running.id, "cancel"), b"cancelled")
-    scene.expect("no row", scene.run(admin.cancel_job(scene.queue, scene.mint())), Cancellation.GONE)
+    scene.expect(
+        "the reply to cancelling a missing job",
+        scene.run(admin.cancel_job(scene.queue, scene.mint())),
+        Cancellation.GONE,
+    )
 
 
 @scenario("cancel_survives", "A cancel request outlives the worker: the job ends up dead and is not claimed again.")
@@ -175,11 +189,11 @@ def _cancel_survives(scene: ScenarioQueue) -> None:
     running = scene.active_job()
     scene.run(admin.cancel_job(scene.queue, running.id))
     scene.stall(running.id)
-    scene.expect("a claim", scene.run(jobs.claim(scene.queue)), None)
+    scene.expect("the reply to a claim", scene.run(jobs.claim(scene.queue)), None)
     scene.expect_state(running.id, "dead", "dead")
-    scene.expect("the error", scene.field(running.id, "last_error"), b"cancelled")
+    scene.expect("the job's last error", scene.field(running.id, "last_error"), b"cancelled")
     scene.run(admin.reprocess_job(scene.queue, running.id))
-    scene.expect("after reprocessing", scene.claim().id, running.id)
+    scene.expect("the job claimed after reprocessing", scene.claim().id, running.id)
 
 
 @scenario(
@@ -202,16 +216,23 @@ def _cancel_request_honoured(scene: ScenarioQueue) -> None:
                 scene.expire_leases(job.id)
             verdict = scene.run(call(job))
             if way == "sweep":
-                scene.expect("sweep", (verdict.dead, verdict.cancelled), ((job.id,), {job.id: "cancelled: stop"}))
+                scene.expect(
+                    "the dead and cancelled jobs reported by the sweep",
+                    (verdict.dead, verdict.cancelled),
+                    ((job.id,), {job.id: "cancelled: stop"}),
+                )
             else:
-                scene.expect(way, verdict, RetryReply.DEAD)
+                scene.expect(f"the reply to {way}", verdict, RetryReply.DEAD)
             scene.expect_state(job.id, "dead", "dead")
-            scene.expect("the error", scene.field(job.id, "last_error"), b"cancelled: stop")
-            scene.expect("gactive", scene.hash(scene.keys.gactive), {})
-    scene.expect("failed", scene.count("failed"), 2 * len(ways))
+            scene.expect("the job's last error", scene.field(job.id, "last_error"), b"cancelled: stop")
+            scene.expect("the lanes' active counts (gactive)", scene.hash(scene.keys.gactive), {})
+    scene.expect("the failed counter", scene.count("failed"), 2 * len(ways))
 
 
-@scenario("completed_list", "A kept job is listed once it has a result. A limit drops copies, and never a result.")
+@scenario(
+    "completed_list",
+    "A kept job is listed once it has a result. A limit deletes the kept copies of jobs, but never their results.",
+)
 def _completed_list(scene: ScenarioQueue) -> None:
     def listed() -> list[str]:
         found = scene.run(job_walk.read(scene.queue, "completed", count=10)).jobs
@@ -221,30 +242,32 @@ def _completed_list(scene: ScenarioQueue) -> None:
     for keep_ms in (2 * FAR_MS, FAR_MS):
         job = scene.active_job()
         scene.run(*record_run_info(scene.queue, "worker", [RunNote(job, 0, keep_ms=keep_ms)]))
-        scene.expect("the list before a completion", listed(), ids)
+        scene.expect("the kept jobs before a completion", listed(), ids)
         scene.run(jobs.complete(scene.queue, job.id, job.token, result=b"r", result_ttl_ms=keep_ms))
         ids.append(job.id)
-    scene.expect("the list", listed(), ids)
+    scene.expect("the kept jobs", listed(), ids)
     last_ms = scene.score("completed:ends", ids[0])
     for key in (scene.keys.completed, scene.keys.completed_ends):
         scene.expect(f"the expiry of {key}", scene.raw("PEXPIRETIME", key), last_ms)
     scene.run(admin.set_completed_max(scene.queue, 1))
     scene.run(admin.retain(scene.queue))
-    scene.expect("the list under a limit", scene.members(scene.keys.completed), ids[:1])
+    scene.expect("the kept jobs under a limit", scene.members(scene.keys.completed), ids[:1])
     exists = [scene.raw("EXISTS", scene.row_key(ids[1], subkey)) for subkey in (":info", ":result")]
-    scene.expect("the copy and the result of the other", exists, [0, 1])
+    scene.expect("whether the dropped job's copy and result exist", exists, [0, 1])
 
 
-@scenario("retention", "Dead jobs are purged by the count and age limits in meta, keeping the latest deaths.")
+@scenario(
+    "retention", "Dead jobs are purged by the count and age limits in meta, keeping those that died most recently."
+)
 def _retention(scene: ScenarioQueue) -> None:
     ids = [dead_job(scene) for _ in range(4)]
     scene.run(admin.set_retention(scene.queue, dead_max=3, dead_age_ms=FAR_MS))
-    scene.expect("purged by count", scene.run(admin.retain(scene.queue))[0], 1)
+    scene.expect("the number purged by the count limit", scene.run(admin.retain(scene.queue))[0], 1)
     scene.expect("the dead jobs", scene.members(scene.keys.dead), ids[1:])
     scene.raw("HSET", scene.row_key(ids[2]), "died_ms", "1000")
-    scene.expect("purged by age", scene.run(admin.retain(scene.queue))[0], 1)
+    scene.expect("the number purged by the age limit", scene.run(admin.retain(scene.queue))[0], 1)
     scene.expect("the dead jobs", scene.members(scene.keys.dead), [ids[1], ids[3]])
-    scene.expect("the purged rows", [scene.row(job_id) for job_id in (ids[0], ids[2])], [{}, {}])
+    scene.expect("the purged jobs' rows", [scene.row(job_id) for job_id in (ids[0], ids[2])], [{}, {}])
     scene.raw("HSET", scene.row_key(ids[3]), "died_ms", "1000")
     scene.run(admin.set_retention(scene.queue, dead_max=1, dead_age_ms=None))
     scene.run(admin.retain(scene.queue))

@@ -24,13 +24,15 @@ def _parent_options(scene: ScenarioQueue) -> None:
     scene.expect_state(parent, "awaiting_children", "")
     scene.expect_state(child, "pending", "lane")
     sent_ms = scene.now_ms()
-    scene.until("the clock moves on", lambda: scene.now_ms() > sent_ms)
+    scene.until("the server's clock to advance", lambda: scene.now_ms() > sent_ms)
     finish(scene, child)
     due_ms = scene.score("schedule", parent) or 0
-    scene.expect_between("the parent's time", due_ms, sent_ms + 1 + FAR_MS, scene.now_ms() + FAR_MS)
+    scene.expect_between("the parent's due time", due_ms, sent_ms + 1 + FAR_MS, scene.now_ms() + FAR_MS)
     running = scene.active_job(group=group)
     scene.make_due(parent)
-    scene.expect("promoted, and claimed", (scene.run(jobs.promote(scene.queue)), _claim_ids(scene)), (1, []))
+    scene.expect(
+        "the number promoted and the jobs claimed", (scene.run(jobs.promote(scene.queue)), _claim_ids(scene)), (1, [])
+    )
     scene.run(jobs.complete(scene.queue, running.id, 1))
     scene.expect("the parent's payload", scene.claim().payload, _EXPIRING % (due_ms + 7))
 
@@ -50,21 +52,23 @@ def _flow_key(scene: ScenarioQueue) -> None:
     finish(scene, first.children[0].id)
     finish(scene, first.id)
     scene.run(flows.add(second))
-    scene.expect("the key", scene.raw("GET", key), second.id.encode())
+    scene.expect("the deduplication key", scene.raw("GET", key), second.id.encode())
 
 
-@scenario("callback_options", "A callback is admitted with its own delay, lane, limit and priority.")
+@scenario("callback_options", "A callback is enqueued with its own delay, lane, limit and priority.")
 def _callback_options(scene: ScenarioQueue) -> None:
     group, job, before = scene.lane("l"), scene.active_job(), scene.now_ms()
     options = options_of(delay_ms=FAR_MS, group=group, lane_text="l", lane_rule="1 0 0", priority=5)
     then = callbacks.Callback(scene.mint(), b"t", options=options)
     scene.run(jobs.complete(scene.queue, job.id, 1, then=then))
-    scene.expect_between("its time", scene.score("schedule", then.id), before + FAR_MS, scene.now_ms() + FAR_MS)
+    scene.expect_between(
+        "the callback's due time", scene.score("schedule", then.id), before + FAR_MS, scene.now_ms() + FAR_MS
+    )
     scene.make_due(then.id)
     scene.run(jobs.promote(scene.queue))
-    scene.expect("its lane", scene.zset(scene.keys.lane(group)), {then.id: -5})
+    scene.expect("the jobs in the callback's lane", scene.zset(scene.keys.lane(group)), {then.id: -5})
     scene.job(group=group)
-    scene.expect("claimed under its limit", _claim_ids(scene), [then.id])
+    scene.expect("the jobs claimed under the callback's limit", _claim_ids(scene), [then.id])
 
 
 @scenario("expired_rate", "The claim of a job that has expired counts against neither its lane's rate nor its queue's.")
@@ -73,7 +77,11 @@ def _expired_rate(scene: ScenarioQueue) -> None:
     scene.run(admin.set_rate(scene.queue, 9, period_ms=FAR_MS))
     for job_id, expires_ms in zip(ids, (1, 1, 2**52, 2**52), strict=True):
         scene.run(admission.admit_with(scene.queue, job_id, _EXPIRING % expires_ms, options))
-    scene.expect("claimed, and spent", (_claim_ids(scene), scene.raw("GET", scene.keys.limiter)), (ids[:3], b"1"))
+    scene.expect(
+        "the claimed jobs and the rate limiter's count",
+        (_claim_ids(scene), scene.raw("GET", scene.keys.limiter)),
+        (ids[:3], b"1"),
+    )
 
 
 @scenario("reprocess_expiry", "A job that is reprocessed no longer expires.")
@@ -81,10 +89,14 @@ def _reprocess_expiry(scene: ScenarioQueue) -> None:
     job_id = scene.job(_EXPIRING % 1)
     scene.run(admin.cancel_job(scene.queue, job_id))
     scene.run(admin.reprocess_job(scene.queue, job_id))
-    scene.expect("its payload", scene.claim().payload, _NAMED)
+    scene.expect("the reprocessed job's payload", scene.claim().payload, _NAMED)
 
 
-@scenario("death_owed", "An envelope that dies without a callback is owed: whole if it has on_dead, otherwise by name.")
+@scenario(
+    "death_owed",
+    "A job that dies without sending a callback is recorded for later: in full if it has on_dead, otherwise only by "
+    "name.",
+)
 def _death_owed(scene: ScenarioQueue) -> None:
     whole = b'{"v":1,"job":"j","on_dead":"d"}'
     ids = [scene.job(payload) for payload in (whole, b'{"v":1,"job":"j","args":[1]}', b"no envelope")]
@@ -92,5 +104,7 @@ def _death_owed(scene: ScenarioQueue) -> None:
         scene.run(admin.cancel_job(scene.queue, job_id))
     owed = map(callbacks.OwedCallback.of, scene.run(callbacks.owed_callbacks(scene.queue)))
     scene.expect(
-        "what is owed", [(callback.id, callback.payload) for callback in owed], [(ids[0], whole), (ids[1], _NAMED)]
+        "the callbacks still to be sent",
+        [(callback.id, callback.payload) for callback in owed],
+        [(ids[0], whole), (ids[1], _NAMED)],
     )

@@ -79,7 +79,7 @@ def _calls_with_due_time(scene: ScenarioQueue) -> list[tuple[str, int, Call[Any]
     ]
 
 
-@scenario("mode_and_due", "An unknown mode, or a run-at that is not an integer from 0 to 2^53 - 1, is refused.")
+@scenario("mode_and_due", "An unknown mode, or a due time that is not an integer from 0 to 2^53 - 1, is refused.")
 def _mode_and_due(scene: ScenarioQueue) -> None:
     for name, at, call in _calls_with_due_time(scene):
         for mode in ("on", "", "IN"):
@@ -123,7 +123,7 @@ def _whole_numbers(scene: ScenarioQueue) -> None:
             with scene.expect_unchanged(f"{call.verb} with {value!r}"):
                 outcome = scene.outcome(_with_arg(call, at, value))
                 if not isinstance(outcome, ServerError) or not outcome.reply.startswith("ERR"):
-                    raise ContractBrokenError(f"{call.verb} took {value!r} for argument {at + 1}: {outcome!r}")
+                    raise ContractBrokenError(f"{call.verb} accepted {value!r} for argument {at + 1}: {outcome!r}")
 
 
 @scenario("promote_batch", "A promote is refused unless its batch is a positive integer.")
@@ -134,7 +134,9 @@ def _promote_batch(scene: ScenarioQueue) -> None:
         scene.expect_refused(call, "ERR EMQ.PROMOTE batch must be a positive integer")
 
 
-@scenario("order_of_checks", "Refusals come in one order: arity, mode, due, kind; then row, token, place.")
+@scenario(
+    "order_of_checks", "Errors are checked in a fixed order: arity, mode, due time, id kind; then row, token, state."
+)
 def _order_of_checks(scene: ScenarioQueue) -> None:
     for name, at, call in _calls_with_due_time(scene):
         short = replace(call, args=call.args[:-1])
@@ -171,19 +173,25 @@ def _host_checks(scene: ScenarioQueue) -> None:
     for i, build in enumerate(wrong):
         with suppress(InvalidInputError):
             call = build()
-            raise ContractBrokenError(f"wrong input {i + 1} was taken: {call!r}")
-    scene.expect("the keys", scene.existing_keys(), [])
+            raise ContractBrokenError(f"invalid input {i + 1} was accepted: {call!r}")
+    scene.expect("the queue's keys", scene.existing_keys(), [])
 
 
-@scenario("server_full", "At maxmemory only new jobs are refused; verbs that settle, move or delete jobs still run.")
+@scenario("server_full", "At maxmemory only new jobs are refused; calls that finish, move or delete jobs still run.")
 def _server_full(scene: ScenarioQueue) -> None:
     allowed = {script.name: "allow-oom" in script.source.partition("\n")[0] for script in registered()}
-    scene.expect("admissions that go on", [name for name in _ADMIT if allowed.get(name, False)], [])
-    scene.expect("what would be refused", [name for name in _ALLOWED_WHEN_FULL if not allowed.get(name, True)], [])
+    scene.expect(
+        "the enqueue scripts that are allowed at maxmemory", [name for name in _ADMIT if allowed.get(name, False)], []
+    )
+    scene.expect(
+        "the other scripts that would be refused at maxmemory",
+        [name for name in _ALLOWED_WHEN_FULL if not allowed.get(name, True)],
+        [],
+    )
     unflagged = [script.name for script in registered() if not script.source.startswith("#!lua")]
     # Every script must declare flags in a `#!lua` line, except the queue index scripts. Those catch the error when the
     # server refuses a write, which a script with flags could not do.
-    scene.expect("scripts without flags", [name for name in unflagged if not name.startswith("queue_index_")], [])
+    scene.expect("the scripts without flags", [name for name in unflagged if not name.startswith("queue_index_")], [])
 
 
 @scenario("unknown_class", "A refusal of a class that the client does not know reaches the caller unchanged.")
@@ -192,6 +200,6 @@ def _unknown_class(scene: ScenarioQueue) -> None:
     try:
         scene.raw("EVAL", f"return redis.error_reply('{text}')", 1, scene.keys.pending)
     except ServerError as error:
-        scene.expect("the class and text", (type(error), error.reply), (ServerError, text))
+        scene.expect("the error's class and text", (type(error), error.reply), (ServerError, text))
     else:
-        raise ContractBrokenError("a refusal was taken for an answer")
+        raise ContractBrokenError("an error reply was treated as a normal reply")

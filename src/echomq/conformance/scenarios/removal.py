@@ -19,12 +19,12 @@ def _remove_job(scene: ScenarioQueue) -> None:
         scene.expect_refused(admin.remove_job(scene.queue, job_id), "EMQLOCK job is locked")
         scene.raw("DEL", scene.row_key(job_id, ":lock"))
         scene.raw("SET", scene.key("de:k"), job_id)
-        scene.expect("removed", scene.run(admin.remove_job(scene.queue, job_id, dedup="k")), True)
+        scene.expect("the reply to remove", scene.run(admin.remove_job(scene.queue, job_id, dedup="k")), True)
         gone = [scene.row_key(job_id), scene.row_key(job_id, ":logs"), scene.key("de:k")]
-        scene.expect("row, logs and key", scene.raw("EXISTS", *gone), 0)
-        scene.expect("its places", scene.places(job_id), [])
-    scene.expect("the ring", scene.ring(), [])
-    scene.expect("without a row", scene.run(admin.remove_job(scene.queue, dead)), False)
+        scene.expect("the number of the job's keys that still exist", scene.raw("EXISTS", *gone), 0)
+        scene.expect("the sets that contain the job", scene.places(job_id), [])
+    scene.expect("the lane ring", scene.ring(), [])
+    scene.expect("the reply for a missing job", scene.run(admin.remove_job(scene.queue, dead)), False)
 
 
 @scenario("purge_results", "Purging a result frees its own id, and leaves the copy that a waiting parent has.")
@@ -40,26 +40,36 @@ def _purge_results(scene: ScenarioQueue) -> None:
     complete_next()
     scene.run(admission.admit(scene.queue, scene.mint(), b"p", own_id="live", delay_ms=FAR_MS))
     copy = ("HGET", scene.row_key(parent, ":processed"), child)
-    scene.expect("purged", scene.run(result_purge.purge_results(scene.queue, [done, child, parent])), 2)
-    scene.expect("the results", scene.raw("EXISTS", *(scene.row_key(i, ":result") for i in (done, child))), 0)
-    scene.expect("the waiting parent's copy", scene.raw(*copy), b"r")
+    scene.expect(
+        "the number of results purged", scene.run(result_purge.purge_results(scene.queue, [done, child, parent])), 2
+    )
+    scene.expect(
+        "the number of results left", scene.raw("EXISTS", *(scene.row_key(i, ":result") for i in (done, child))), 0
+    )
+    scene.expect("the waiting parent's copy of the result", scene.raw(*copy), b"r")
     scene.run(result_purge.purge_own_ids(scene.queue, ["done", "live"]))
-    scene.expect("the own ids", [scene.raw("EXISTS", scene.key(f"id:{text}")) for text in ("done", "live")], [0, 1])
+    scene.expect(
+        "whether each own id still exists",
+        [scene.raw("EXISTS", scene.key(f"id:{text}")) for text in ("done", "live")],
+        [0, 1],
+    )
     complete_next()
     scene.run(result_purge.purge_results(scene.queue, [parent]))
-    scene.expect("the purged parent's copy", scene.raw(*copy), b"!expired")
+    scene.expect("the purged parent's copy of the result", scene.raw(*copy), b"!expired")
 
 
-@scenario("dedup_release", "Removal leaves a deduplication key that names another job.")
+@scenario("dedup_release", "Removal keeps a deduplication key that belongs to another job.")
 def _dedup_release(scene: ScenarioQueue) -> None:
     job_id, other = scene.job(), scene.job()
     scene.raw("SET", scene.key("de:k"), other)
     scene.run(admin.remove_job(scene.queue, job_id, dedup="k"))
-    scene.expect("the key", scene.raw("GET", scene.key("de:k")), other.encode())
+    scene.expect("the deduplication key", scene.raw("GET", scene.key("de:k")), other.encode())
 
 
 @scenario(
-    "drain", "Drain deletes flat pending jobs, and scheduled ones if asked; active jobs, lanes and schedules stay."
+    "drain",
+    "Drain deletes pending jobs without a lane, and scheduled jobs if asked; active jobs, lanes and schedules are "
+    "kept.",
 )
 def _drain(scene: ScenarioQueue) -> None:
     active = scene.active_job().id
@@ -69,17 +79,23 @@ def _drain(scene: ScenarioQueue) -> None:
     grouped = scene.job(group=scene.lane("stays"))
     scene.key("repeat:tick")
     scene.run(repeat.register(scene.queue, "tick", every_ms=60_000, template=b"t", first_run_ms=2**52))
-    scene.expect("drained", scene.run(admin.drain(scene.queue, budget=2)), 3)
-    scene.expect("rows and logs", scene.raw("EXISTS", *(scene.row_key(i, s) for i in ids for s in ("", ":logs"))), 0)
+    scene.expect("the number of jobs drained", scene.run(admin.drain(scene.queue, budget=2)), 3)
+    scene.expect(
+        "the number of rows and logs left",
+        scene.raw("EXISTS", *(scene.row_key(i, s) for i in ids for s in ("", ":logs"))),
+        0,
+    )
     scene.expect_state(later, "scheduled", "schedule")
-    scene.expect("drained with the schedule", scene.run(admin.drain(scene.queue, scheduled=True)), 1)
-    scene.expect("the scheduled row", scene.row(later), {})
+    scene.expect("the number drained, including scheduled jobs", scene.run(admin.drain(scene.queue, scheduled=True)), 1)
+    scene.expect("the scheduled job's row", scene.row(later), {})
     scene.expect_state(active, "active", "active")
     scene.expect_state(grouped, "pending", "lane")
-    scene.expect("the schedule", scene.members(scene.keys.repeat), ["tick"])
+    scene.expect("the repeat set", scene.members(scene.keys.repeat), ["tick"])
 
 
-@scenario("obliterate", "Obliterate is refused unless the queue is paused and idle; force takes active jobs, too.")
+@scenario(
+    "obliterate", "Obliterate is refused unless the queue is paused and idle; with force, it also deletes active jobs."
+)
 def _obliterate(scene: ScenarioQueue) -> None:
     scene.active_job()
     scene.jobs(3)
@@ -87,7 +103,7 @@ def _obliterate(scene: ScenarioQueue) -> None:
     scene.run(admin.pause_queue(scene.queue))
     scene.expect_refused(scene.next_call(admin.obliterate(scene.queue)), "EMQSTATE active jobs present")
     scene.run(admin.obliterate(scene.queue, force=True))
-    scene.expect("the keys left", scene.existing_keys(), [])
+    scene.expect("the remaining keys", scene.existing_keys(), [])
 
 
 @scenario("obliterate_bounded", "One obliterate call deletes no more than its budget, and reports that more remains.")
@@ -95,14 +111,19 @@ def _obliterate_bounded(scene: ScenarioQueue) -> None:
     scene.jobs(25)
     scene.run(admin.pause_queue(scene.queue))
     step = scene.next_call(admin.obliterate(scene.queue, budget=10))
-    scene.expect("the answer", scene.run(step), 1)
-    scene.expect_between("left after one call of 10", scene.raw("ZCARD", scene.keys.pending), 15, 24)
-    scene.expect("still paused", scene.raw("HEXISTS", scene.keys.meta, "paused"), 1)
+    scene.expect("the reply to obliterate", scene.run(step), 1)
+    scene.expect_between(
+        "the number of jobs left after one call with a budget of 10", scene.raw("ZCARD", scene.keys.pending), 15, 24
+    )
+    scene.expect("whether the queue is still paused", scene.raw("HEXISTS", scene.keys.meta, "paused"), 1)
     scene.run(admin.obliterate(scene.queue, budget=10))
-    scene.expect("the keys left", scene.existing_keys(), [])
+    scene.expect("the remaining keys", scene.existing_keys(), [])
 
 
-@scenario("obliterate_grouped", "No row of any lane is left: on the ring, paused, limited, weighted or named by text.")
+@scenario(
+    "obliterate_grouped",
+    "Obliterate deletes the jobs of every lane, whether it is on the ring, paused, limited, weighted or named.",
+)
 def _obliterate_grouped(scene: ScenarioQueue) -> None:
     ringed, paused, limited, weighted, named = (scene.lane(text) for text in ("r", "p", "l", "w", "n"))
     for group in (ringed, paused, limited, weighted):
@@ -117,10 +138,12 @@ def _obliterate_grouped(scene: ScenarioQueue) -> None:
     scene.raw("LREM", scene.keys.ring, 0, named)
     scene.run(admin.pause_queue(scene.queue))
     scene.run(admin.obliterate(scene.queue, force=True))
-    scene.expect("the keys left", scene.existing_keys(), [])
+    scene.expect("the remaining keys", scene.existing_keys(), [])
 
 
-@scenario("obliterate_all", "Obliterate leaves no subkey, no outbox and none of our own keys.")
+@scenario(
+    "obliterate_all", "Obliterate leaves no subkeys, no outbox and none of the keys that EchoMQ adds to the protocol."
+)
 def _obliterate_all(scene: ScenarioQueue) -> None:
     running = scene.active_job()
     scene.run(workers.keep_leases(scene.queue, [(running.id, running.token)]))
@@ -144,5 +167,5 @@ def _obliterate_all(scene: ScenarioQueue) -> None:
     scene.run(admin.set_ceiling(scene.queue, 9))
     scene.run(admin.pause_queue(scene.queue))
     scene.run(admin.obliterate(scene.queue, force=True))
-    scene.expect("the keys left", scene.existing_keys(), [])
-    scene.expect("a claim afterwards", scene.run(jobs.claim(scene.queue)), None)
+    scene.expect("the remaining keys", scene.existing_keys(), [])
+    scene.expect("the reply to a later claim", scene.run(jobs.claim(scene.queue)), None)

@@ -21,19 +21,19 @@ def _fire(scene: ScenarioQueue, name: str, score: int | str) -> tuple[str, Fired
     return job_id, scene.run(repeat.fire(scene.queue, name, score=str(score), job_id=job_id))
 
 
-@scenario("repeat", "Two occurrences are two jobs under two fresh ids, in mint order, with the template as payload.")
+@scenario("repeat", "Two runs of a schedule are two jobs with new, increasing ids and the template as their payload.")
 def _repeat(scene: ScenarioQueue) -> None:
     _register(scene, "tick", scene.now_ms() - 2 * _EVERY_MS)
     ids: list[str] = []
     for _ in range(2):
         (due,) = scene.run(repeat.due(scene.queue, now_ms=scene.now_ms()))
         job_id, fired = _fire(scene, "tick", due.score)
-        scene.expect("the verdict", fired.verdict, Firing.FIRED)
+        scene.expect("the reply", fired.verdict, Firing.FIRED)
         ids.append(job_id)
         scene.raw("ZADD", scene.keys.repeat, scene.now_ms() - 1, "tick")
-    scene.expect("pending", scene.members(scene.keys.pending), sorted(ids))
+    scene.expect("the pending set", scene.members(scene.keys.pending), sorted(ids))
     row = {"state": b"pending", "attempts": b"0", "payload": b"tick"}
-    scene.expect("the rows", [scene.row(job_id) for job_id in ids], [row, row])
+    scene.expect("the jobs' rows", [scene.row(job_id) for job_id in ids], [row, row])
 
 
 @scenario(
@@ -41,14 +41,20 @@ def _repeat(scene: ScenarioQueue) -> None:
 )
 def _register_scenario(scene: ScenarioQueue) -> None:
     first = scene.now_ms() + FAR_MS
-    scene.expect("registered", _register(scene, "tick", first), True)
-    scene.expect("the record", scene.hash(scene.key("repeat:tick")), {"every_ms": b"60000", "template": b"tick"})
-    scene.expect("repeat", scene.zset(scene.keys.repeat), {"tick": first})
-    with scene.expect_unchanged("a second register"):
-        scene.expect("once more", _register(scene, "tick", 5), False)
-    scene.expect("count", scene.run(repeat.count(scene.queue)), 1)
-    scene.expect("cancelled", [scene.run(repeat.cancel(scene.queue, "tick")) for _ in range(2)], [True, False])
-    scene.expect("the keys", [name for name in scene.existing_keys() if name != "wake"], [])
+    scene.expect("the reply to register", _register(scene, "tick", first), True)
+    scene.expect(
+        "the schedule's record", scene.hash(scene.key("repeat:tick")), {"every_ms": b"60000", "template": b"tick"}
+    )
+    scene.expect("the repeat set", scene.zset(scene.keys.repeat), {"tick": first})
+    with scene.expect_unchanged("registering the same name again"):
+        scene.expect("the reply to registering the same name again", _register(scene, "tick", 5), False)
+    scene.expect("the number of schedules", scene.run(repeat.count(scene.queue)), 1)
+    scene.expect(
+        "the replies to cancelling twice",
+        [scene.run(repeat.cancel(scene.queue, "tick")) for _ in range(2)],
+        [True, False],
+    )
+    scene.expect("the queue's keys", [name for name in scene.existing_keys() if name != "wake"], [])
 
 
 @scenario("repeat_upsert", "An upsert by name keeps the next run unless the period changes, and says what it did.")
@@ -62,10 +68,10 @@ def _upsert(scene: ScenarioQueue) -> None:
 
     verdicts = [upsert(5_000, b"a", first), upsert(5_000, b"a", 7), upsert(5_000, b"b", 7)]
     wanted = [Registration.REGISTERED, Registration.UNCHANGED, Registration.UPDATED]
-    scene.expect("the verdicts", verdicts, wanted)
-    scene.expect("the next run", scene.zset(scene.keys.repeat), {"tick": first})
-    scene.expect("with another period", upsert(6_000, b"b", first + 9), Registration.UPDATED)
-    scene.expect("the next run then", scene.zset(scene.keys.repeat), {"tick": first + 9})
+    scene.expect("the replies", verdicts, wanted)
+    scene.expect("the schedule's next run", scene.zset(scene.keys.repeat), {"tick": first})
+    scene.expect("the reply to an upsert with another period", upsert(6_000, b"b", first + 9), Registration.UPDATED)
+    scene.expect("the next run after the period changed", scene.zset(scene.keys.repeat), {"tick": first + 9})
 
 
 @scenario("repeat_due", "Due returns due schedules, oldest first, up to its limit, and drops names without a record.")
@@ -75,8 +81,8 @@ def _due(scene: ScenarioQueue) -> None:
     scene.raw("ZADD", scene.keys.repeat, 500, "stray")
     dues = [scene.run(repeat.due(scene.queue, now_ms=2_500, limit=limit)) for limit in (100, 1)]
     early = Due("early", "1000", _EVERY_MS, b"tick")
-    scene.expect("due", dues, [(early, Due("middle", "2000", _EVERY_MS, b"tick")), (early,)])
-    scene.expect("the stray", scene.score("repeat", "stray"), None)
+    scene.expect("the due schedules", dues, [(early, Due("middle", "2000", _EVERY_MS, b"tick")), (early,)])
+    scene.expect("the score of a name without a record", scene.score("repeat", "stray"), None)
 
 
 @scenario(
@@ -84,22 +90,26 @@ def _due(scene: ScenarioQueue) -> None:
 )
 def _advance(scene: ScenarioQueue) -> None:
     _register(scene, "tick", 1_000)
-    scene.expect("advanced", scene.run(repeat.advance(scene.queue, "tick", next_run_ms=9_000)), True)
-    scene.expect("the next run", scene.score("repeat", "tick"), 9_000)
+    scene.expect("the reply to advance", scene.run(repeat.advance(scene.queue, "tick", next_run_ms=9_000)), True)
+    scene.expect("the schedule's next run", scene.score("repeat", "tick"), 9_000)
     scene.raw("DEL", scene.key("repeat:tick"))
-    scene.expect("without a record", scene.run(repeat.advance(scene.queue, "tick", next_run_ms=9_500)), False)
-    scene.expect("repeat", scene.zset(scene.keys.repeat), {})
+    scene.expect(
+        "the reply for a name without a record",
+        scene.run(repeat.advance(scene.queue, "tick", next_run_ms=9_500)),
+        False,
+    )
+    scene.expect("the repeat set", scene.zset(scene.keys.repeat), {})
 
 
-@scenario("fire_once", "A period fires once however many pumps race for it; the others learn that they lost.")
+@scenario("fire_once", "Each period fires once, however many workers race for it; the others are told that they lost.")
 def _fire_once(scene: ScenarioQueue) -> None:
     pumps = [scene.connector() for _ in range(4)]
     for period in range(5):
         _register(scene, f"tick{period}", scene.now_ms() - 10)
         (due,) = scene.run(repeat.due(scene.queue, now_ms=scene.now_ms()))
         calls = [repeat.fire(scene.queue, due.name, score=due.score, job_id=scene.mint()) for _ in pumps]
-        scene.expect("the verdicts", scene.race(pumps, calls), ["fired", "lost", "lost", "lost"])
-        scene.expect("the occurrences", scene.raw("ZCARD", scene.keys.pending), period + 1)
+        scene.expect("the replies", scene.race(pumps, calls), ["fired", "lost", "lost", "lost"])
+        scene.expect("the number of runs enqueued", scene.raw("ZCARD", scene.keys.pending), period + 1)
 
 
 @scenario("fire_server_clock", "A client with a fast clock fires nothing before it is due by the server's clock.")
@@ -107,12 +117,14 @@ def _fire_server_clock(scene: ScenarioQueue) -> None:
     first = scene.now_ms() + FAR_MS
     _register(scene, "tick", first)
     (due,) = scene.run(repeat.due(scene.queue, now_ms=first + 5_000))
-    with scene.expect_unchanged("a fire before its time"):
+    with scene.expect_unchanged("a fire before the due time"):
         _job, fired = _fire(scene, "tick", due.score)
-        scene.expect("the verdict", fired, Fired(Firing.EARLY, first))
+        scene.expect("the reply", fired, Fired(Firing.EARLY, first))
 
 
-@scenario("fire_grid", "A late tick fires once and keeps the grid: the next run is the first slot after now.")
+@scenario(
+    "fire_grid", "A late schedule fires once and does not drift: its next run is the first scheduled time after now."
+)
 def _fire_grid(scene: ScenarioQueue) -> None:
     first = scene.now_ms() - 10 * _EVERY_MS - 1_234
     _register(scene, "tick", first)
@@ -120,11 +132,11 @@ def _fire_grid(scene: ScenarioQueue) -> None:
     before = scene.now_ms()
     _job, fired = _fire(scene, "tick", first)
     following = scene.score("repeat", "tick")
-    scene.expect("verdict and next run", fired, Fired(Firing.FIRED, following))
-    scene.expect_between("the next run", following, before + 1, scene.now_ms() + _EVERY_MS)
-    scene.expect("its distance from the grid", ((following or 0) - first) % _EVERY_MS, 0)
-    scene.expect("occurrences", scene.raw("ZCARD", scene.keys.pending), 1)
-    scene.expect("the wakes", scene.wake_count(), 1)
+    scene.expect("the reply and the next run", fired, Fired(Firing.FIRED, following))
+    scene.expect_between("the schedule's next run", following, before + 1, scene.now_ms() + _EVERY_MS)
+    scene.expect("the next run's offset from a multiple of the period", ((following or 0) - first) % _EVERY_MS, 0)
+    scene.expect("the number of runs enqueued", scene.raw("ZCARD", scene.keys.pending), 1)
+    scene.expect("the number of wakes", scene.wake_count(), 1)
 
 
 @scenario("fire_lost", "Firing enqueues nothing if the schedule's score has changed or its name is gone.")
@@ -132,29 +144,35 @@ def _fire_lost(scene: ScenarioQueue) -> None:
     now = scene.now_ms()
     _register(scene, "tick", now - 10)
     _job, fired = _fire(scene, "tick", now - 11)
-    scene.expect("another score", fired, Fired(Firing.LOST, now - 10))
+    scene.expect("the reply when the score has changed", fired, Fired(Firing.LOST, now - 10))
     _job, fired = _fire(scene, "tock", now - 10)
-    scene.expect("no such name", fired, Fired(Firing.LOST, None))
+    scene.expect("the reply for an unknown name", fired, Fired(Firing.LOST, None))
     scene.raw("DEL", scene.key("repeat:tick"))
     _job, fired = _fire(scene, "tick", now - 10)
-    scene.expect("without a record", fired, Fired(Firing.LOST, None))
-    scene.expect("pending and repeat", (scene.members(scene.keys.pending), scene.zset(scene.keys.repeat)), ([], {}))
+    scene.expect("the reply for a name without a record", fired, Fired(Firing.LOST, None))
+    scene.expect(
+        "the pending and repeat sets", (scene.members(scene.keys.pending), scene.zset(scene.keys.repeat)), ([], {})
+    )
 
 
-@scenario("fire_duplicate", "A fire under an id that is taken admits nothing and leaves the slot for another id.")
+@scenario(
+    "fire_duplicate",
+    "A fire with an id that is taken enqueues nothing, and leaves the run to be fired with another id.",
+)
 def _fire_duplicate(scene: ScenarioQueue) -> None:
     taken, score = scene.job(b"mine"), scene.now_ms() - 10
     _register(scene, "tick", score)
     fired = scene.run(repeat.fire(scene.queue, "tick", score=str(score), job_id=taken))
-    scene.expect("the verdict", fired, Fired(Firing.DUPLICATE, score))
-    scene.expect("the job", scene.field(taken, "payload"), b"mine")
+    scene.expect("the reply", fired, Fired(Firing.DUPLICATE, score))
+    scene.expect("the existing job's payload", scene.field(taken, "payload"), b"mine")
     _job, fired = _fire(scene, "tick", score)
-    scene.expect("under another id", fired.verdict, Firing.FIRED)
-    scene.expect("claims", len(scene.run(jobs.claim_many(scene.queue, 9)).jobs), 2)
+    scene.expect("the reply to a fire with another id", fired.verdict, Firing.FIRED)
+    scene.expect("the number of jobs claimed", len(scene.run(jobs.claim_many(scene.queue, 9)).jobs), 2)
 
 
 @scenario(
-    "fire_beside_original", "With the original client's pump running beside ours, every period fires at least once."
+    "fire_beside_original",
+    "When the original client and this one fire the same schedule, every period fires at least once.",
 )
 def _fire_beside_original(scene: ScenarioQueue) -> None:
     def original_pump(due: Due, *, dies: bool = False) -> None:
@@ -187,7 +205,9 @@ def _fire_beside_original(scene: ScenarioQueue) -> None:
         verdicts = period(due)
         seen.append((verdicts, scene.raw("ZCARD", scene.keys.pending) - before))
         scene.expect_between(
-            "the next run", scene.score("repeat", "tick"), scene.now_ms() + 1, scene.now_ms() + _EVERY_MS
+            "the schedule's next run", scene.score("repeat", "tick"), scene.now_ms() + 1, scene.now_ms() + _EVERY_MS
         )
     fires, lost = Firing.FIRED, Firing.LOST
-    scene.expect("our verdicts and the occurrences", seen, [([fires], 2), ([lost], 1), ([fires, lost], 2)])
+    scene.expect(
+        "this client's replies and the number of runs enqueued", seen, [([fires], 2), ([lost], 1), ([fires, lost], 2)]
+    )

@@ -86,7 +86,7 @@ def _flow_calls(scene: ScenarioQueue) -> Iterator[Call[Any] | Plan[Any]]:
     yield flows.outbox(scene.queue)
 
 
-@scenario("one_round_trip", "A verb asks once and is answered once, a flow of one queue too.")
+@scenario("one_round_trip", "Each verb takes one round trip, including adding a flow within one queue.")
 def _one_round_trip(scene: ScenarioQueue) -> None:
     families = (_flat_calls, _lane_calls, _repeat_calls, _flow_calls)
     warm_up_queue = scene.neighbour()
@@ -101,6 +101,6 @@ def _one_round_trip(scene: ScenarioQueue) -> None:
                 before = relay.trips
                 name = work.verb if isinstance(work, Call) else "flow add"
                 conn.run(work)
-                scene.expect(f"the round trips of {name}", relay.trips - before, 1)
+                scene.expect(f"the number of round trips for {name}", relay.trips - before, 1)
     finally:
         conn.close()
