@@ -48,17 +48,17 @@ def test_the_app_is_found_from_the_current_folder(here: Path, target: str) -> No
         ("taks:mq", r"no module named 'taks' in {here}; nearest: 'tasks'"),
         ("pkg.taks:mq", r"no module named 'pkg.taks' in {here}; nearest: 'pkg.tasks'"),
         ("pgk.tasks:mq", r"no module named 'pgk' in {here}; nearest: 'pkg'"),
-        ("tasks:mp", "module 'tasks' has no 'mp'; write tasks:mq"),
-        ("tasks:shop.mp", "module 'tasks' has no 'shop.mp'; write tasks:mq or tasks:spare"),
-        ("tasks:number", "tasks:number is not an EchoMQ but of type int; write tasks:mq or tasks:spare"),
-        ("tasks:greet", "tasks:greet is not an EchoMQ but of type PlainJob; write tasks:mq or tasks:spare"),
-        ("tasks", "'tasks' names no object of its module; write tasks:mq or tasks:spare"),
-        ("tasks:", "'tasks:' is not MODULE:OBJECT, as in tasks:mq"),
-        (":mq", "':mq' is not MODULE:OBJECT, as in tasks:mq"),
-        ("", "'' is not MODULE:OBJECT, as in tasks:mq"),
-        ("tasks.py:mq", "'tasks.py' is a file; write its module, as in tasks:mq"),
-        ("./pkg/tasks.py", "'./pkg/tasks.py' is a file; write its module, as in pkg.tasks:mq"),
-        ("json:dumps", "json:dumps is not an EchoMQ but of type function; no EchoMQ is defined in 'json'"),
+        ("tasks:mp", "module 'tasks' has no attribute 'mp'; use tasks:mq"),
+        ("tasks:shop.mp", "module 'tasks' has no attribute 'shop.mp'; use tasks:mq or tasks:spare"),
+        ("tasks:number", "tasks:number must be an EchoMQ instance, not int; use tasks:mq or tasks:spare"),
+        ("tasks:greet", "tasks:greet must be an EchoMQ instance, not PlainJob; use tasks:mq or tasks:spare"),
+        ("tasks", "'tasks' names a module but not the app in it; use tasks:mq or tasks:spare"),
+        ("tasks:", "the app must be MODULE:OBJECT, such as tasks:mq, not 'tasks:'"),
+        (":mq", "the app must be MODULE:OBJECT, such as tasks:mq, not ':mq'"),
+        ("", "the app must be MODULE:OBJECT, such as tasks:mq, not ''"),
+        ("tasks.py:mq", "'tasks.py' is a file path; use the module name, as in tasks:mq"),
+        ("./pkg/tasks.py", "'./pkg/tasks.py' is a file path; use the module name, as in pkg.tasks:mq"),
+        ("json:dumps", "json:dumps must be an EchoMQ instance, not function; no EchoMQ instance is defined in 'json'"),
         ("tasks:spare", "this EchoMQ has no jobs yet"),
     ],
 )
@@ -68,15 +68,24 @@ def test_wrong_target_error_suggests_the_nearest_valid_target(here: Path, target
     assert str(caught.value).startswith(said.format(here=here))
 
 
+def test_missing_top_level_module_error_says_how_to_put_it_on_the_path(here: Path) -> None:
+    (here / "src" / "shop_under_src").mkdir(parents=True)
+    (here / "src" / "shop_under_src" / "tasks.py").write_text(TASKS)
+    with pytest.raises(InvalidInputError, match=r"such as src/, install your project or set PYTHONPATH$"):
+        load_app("shop_under_src.tasks:mq")
+    with pytest.raises(InvalidInputError, match=r"nearest: 'pkg\.tasks'$"):
+        load_app("pkg.taks:mq")
+
+
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("import nothing_like_it", "module 'broken' cannot be imported: ModuleNotFoundError: No module named"),
-        ("1 / 0", "module 'broken' cannot be imported: ZeroDivisionError: division by zero"),
-        ("def (", "module 'broken' cannot be imported: SyntaxError"),
-        ("raise SystemExit(3)", "module 'broken' cannot be imported: it exits with 3"),
-        ("import echomq; echomq.EchoMQ().job(timeout=0)", "module 'broken' cannot be imported: InvalidInputError"),
-        ("import echomq; echomq.EchoMQ().job(que='a')", "module 'broken' cannot be imported: TypeError"),
+        ("import nothing_like_it", "could not import module 'broken': ModuleNotFoundError: No module named"),
+        ("1 / 0", "could not import module 'broken': ZeroDivisionError: division by zero"),
+        ("def (", "could not import module 'broken': SyntaxError"),
+        ("raise SystemExit(3)", "could not import module 'broken': it called sys.exit(3)"),
+        ("import echomq; echomq.EchoMQ().job(timeout=0)", "could not import module 'broken': InvalidInputError"),
+        ("import echomq; echomq.EchoMQ().job(que='a')", "could not import module 'broken': TypeError"),
     ],
 )
 def test_import_failure_reports_the_error_and_its_location(here: Path, text: str, said: str) -> None:

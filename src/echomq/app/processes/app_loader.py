@@ -129,27 +129,29 @@ def _importable(module: ModuleType) -> str | None:
 def load_app(target: str) -> App:
     """Import the app that `target` names. The current directory is searched too."""
     if "://" in target:
-        raise InvalidInputError(f"{target!r} is a URL, not MODULE:OBJECT as in tasks:mq: give the server with --url")
+        raise InvalidInputError(
+            f"the app must be MODULE:OBJECT, such as tasks:mq, not the URL {target!r}: pass the server with --url"
+        )
     name, colon, path = target.partition(":")
     if "/" in name or name.endswith(".py"):
         dotted = name.removesuffix(".py").removeprefix("./").strip("/").replace("/", ".")
-        raise InvalidInputError(f"{name!r} is a file; write its module, as in {dotted}:{path or 'mq'}")
+        raise InvalidInputError(f"{name!r} is a file path; use the module name, as in {dotted}:{path or 'mq'}")
     if not name or not MODULE.fullmatch(name) or (colon and not path):
-        raise InvalidInputError(f"{target!r} is not MODULE:OBJECT, as in tasks:mq")
+        raise InvalidInputError(f"the app must be MODULE:OBJECT, such as tasks:mq, not {target!r}")
     if (cwd := str(Path.cwd())) not in sys.path:
         sys.path.insert(0, cwd)
     module = _module(name)
     if not colon:
-        raise InvalidInputError(f"{target!r} names no object of its module; {_suggestion(module)}")
+        raise InvalidInputError(f"{target!r} names a module but not the app in it; {_suggestion(module)}")
     try:
         found: object = reduce(getattr, path.split("."), module)
     except Exception as error:  # noqa: BLE001  (a module may load its names on first use)
         if isinstance(error, AttributeError) and error.name in path.split("."):
-            raise InvalidInputError(f"module {name!r} has no {path!r}; {_suggestion(module, path)}") from None
+            raise InvalidInputError(f"module {name!r} has no attribute {path!r}; {_suggestion(module, path)}") from None
         raise InvalidInputError(_import_error_text(name, error)) from None
     if not isinstance(found, App):
         kind = type(found).__name__
-        raise InvalidInputError(f"{target} is not an EchoMQ but of type {kind}; {_suggestion(module, path)}")
+        raise InvalidInputError(f"{target} must be an EchoMQ instance, not {kind}; {_suggestion(module, path)}")
     return found
 
 
@@ -162,9 +164,9 @@ def load_imports(mq: App) -> None:
 def _suggestion(module: ModuleType, wrong: str = "") -> str:
     apps = [name for name, value in vars(module).items() if isinstance(value, App)]
     if not apps:
-        return f"no EchoMQ is defined in {module.__name__!r}: begin with mq = EchoMQ()"
+        return f"no EchoMQ instance is defined in {module.__name__!r}: create one with mq = EchoMQ()"
     names = nearest(wrong, apps).replace("'", "")
-    return "write " + " or ".join(f"{module.__name__}:{name}" for name in names.split(", "))
+    return "use " + " or ".join(f"{module.__name__}:{name}" for name in names.split(", "))
 
 
 def _module(name: str) -> ModuleType:
@@ -175,7 +177,10 @@ def _module(name: str) -> ModuleType:
             raise InvalidInputError(_import_error_text(name, error)) from None
         cwd = str(Path.cwd())
         near = nearest(error.name, _modules_beside(error.name, cwd))
-        raise InvalidInputError(f"no module named {error.name!r} in {cwd}; nearest: {near}") from None
+        message = f"no module named {error.name!r} in {cwd}; nearest: {near}"
+        if "." not in error.name:  # otherwise its package was found, so the search path is not the problem
+            message += ". If it is in another folder, such as src/, install your project or set PYTHONPATH"
+        raise InvalidInputError(message) from None
     except (Exception, SystemExit) as error:  # noqa: BLE001  (the user's module may raise anything)
         raise InvalidInputError(_import_error_text(name, error)) from None
 
@@ -202,5 +207,7 @@ def _import_error_text(name: str, error: BaseException) -> str:
     # Point at the user's call, not at the line in EchoMQ that rejected it.
     user_frames = [frame for frame in frames if not frame.filename.startswith(_PACKAGE)]
     where = f" ({user_frames[-1].filename}, line {user_frames[-1].lineno})" if user_frames else ""
-    problem = f"it exits with {error}" if isinstance(error, SystemExit) else f"{type(error).__name__}: {error}"
-    return f"module {name!r} cannot be imported: {problem}{where}"
+    problem = (
+        f"it called sys.exit({error.code!r})" if isinstance(error, SystemExit) else f"{type(error).__name__}: {error}"
+    )
+    return f"could not import module {name!r}: {problem}{where}"
