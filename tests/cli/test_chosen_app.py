@@ -71,7 +71,7 @@ def test_echomq_app_and_echomq_url_with_different_servers_exit_2(
 ) -> None:
     monkeypatch.setenv("ECHOMQ_APP", APP)
     result = run_cli("jobs", "--remove", "--yes")
-    assert (result.code, "name two servers" in result.err, mq.inspect.jobs().count()) == (2, True, 1)
+    assert (result.code, "point to different servers" in result.err, mq.inspect.jobs().count()) == (2, True, 1)
     monkeypatch.setenv("ECHOMQ_URL", server.url)
     assert run_cli("jobs", "--remove", "--yes").lines == ["1 job removed"]
 
@@ -95,11 +95,11 @@ def test_url_option_overrides_the_apps_server(run_cli: Any, start_server: Callab
 @pytest.mark.parametrize(
     ("words", "code", "error"),
     [
-        (("queues", "--app", "chosen_shop:qm"), 2, "write chosen_shop:mq"),
-        (("queues", "--app", ""), 2, "is not MODULE:OBJECT"),
-        (("queues", "--app", APP, "--fence", "x"), 2, "has its own fence"),
+        (("queues", "--app", "chosen_shop:qm"), 2, "use chosen_shop:mq"),
+        (("queues", "--app", ""), 2, "must be MODULE:OBJECT"),
+        (("queues", "--app", APP, "--fence", "x"), 2, "sets its own fence"),
         (("queues", "--app", "chosen_shop:nowhere"), 1, "there is no embedded server in"),
-        (("worker", "other:mq", "--app", APP), 2, "are two apps"),
+        (("worker", "other:mq", "--app", APP), 2, "name different apps"),
         (("worker",), 2, "APP is missing"),
     ],
 )
@@ -108,3 +108,12 @@ def test_invalid_or_conflicting_app_options_exit_with_an_error(
 ) -> None:
     result = run_cli(*words)
     assert (result.code, error in result.err) == (code, True), result.err
+
+
+def test_command_that_finds_no_server_names_the_app_of_a_django_project(
+    run_cli: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("ECHOMQ_URL")
+    monkeypatch.setenv("ECHOMQ_HOME", str(tmp_path / ".echomq"))
+    result = run_cli("queues")
+    assert (result.code, "in a Django project, --app echomq.django:mq" in result.err) == (1, True), result.err

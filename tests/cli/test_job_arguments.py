@@ -1,12 +1,15 @@
-"""`--arg-file` keeps a decimal's digits, and reads no more than could be sent."""
+"""`--arg-file` keeps a decimal's digits, warns about invalid JSON, and reads no more than could be sent."""
 
+import json
+import sys
 from decimal import Decimal
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from pydantic import BaseModel, Field, RootModel
 
-from echomq import InvalidInputError
+from echomq import EchoMQ, InvalidInputError
 from echomq.app.payload.signature import Arguments
 from echomq.cli.job_arguments import parse_arguments
 
@@ -46,3 +49,40 @@ def test_arg_file_allows_whitespace_padding_but_rejects_oversized_files(tmp_path
     for too_large in (path, "/dev/zero"):
         with pytest.raises(InvalidInputError, match="over 15,984 bytes"):
             parsed(list[int], too_large, max_payload=999)
+
+
+@pytest.fixture
+def send_file(run_cli, shop, tmp_path, monkeypatch):
+    """Send a file with `--arg-file` and `--json`. Return the command's result, and the argument that was stored."""
+    mq = EchoMQ(default_queue=shop.queue)
+    mq.job(name="untyped")(lambda value: value)
+
+    @mq.job(name="typed")
+    def typed(value: str): ...
+
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    monkeypatch.setitem(sys.modules, "sending", SimpleNamespace(mq=mq))
+
+    def send_file(job, name, text):
+        (path := tmp_path / name).write_text(text)
+        result = run_cli("send", "sending:mq", job, "--arg-file", str(path), "--json")
+        return result, json.loads(shop.row(result.json["id"])["payload"])["args"][0]
+
+    return send_file
+
+
+@pytest.mark.parametrize("job", ["untyped", "typed"])
+@pytest.mark.parametrize("text", ["", "NaN", "-Infinity", "1,", "// note\n{}", "```json\n{}\n```", "[1,]"])
+def test_invalid_json_file_is_sent_as_text_with_a_warning(send_file, job, text):
+    result, sent = send_file(job, "order.JSON", text)
+    assert (result.code, sent) == (0, text)
+    assert result.err.count("will be sent as text, because it is not valid JSON") == 1
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "expected"),
+    [("note.txt", "NaN", "NaN"), ("order.json", '"text"\n', "text"), ("order.json", "{}", {})],
+)
+def test_text_file_or_valid_json_file_is_sent_without_a_warning(send_file, name, text, expected):
+    result, sent = send_file("untyped", name, text)
+    assert (result.code, result.err, sent) == (0, "", expected)

@@ -181,7 +181,7 @@ def test_record_with_bad_format_arguments_is_still_logged_as_one_line(
 ) -> None:
     made = logging.getLogger("x").makeRecord("x", logging.INFO, "f", 1, text, args, None, extra={"odd": Mute()})
     line = formatter.format(made)
-    assert "do not fit" in line
+    assert "(formatting raised " in line
     assert "\n" not in line
     assert "pw" not in line
 

@@ -121,5 +121,5 @@ def test_help_pages_do_not_mention_hidden_aliases(path: tuple[str, ...]) -> None
 
 
 def test_main_help_groups_the_commands_and_omits_aliases() -> None:
-    assert re.findall(r"^(\w.*):$", helped(), re.MULTILINE)[1:3] == ["Run", "Look"]
+    assert re.findall(r"^(\w.*):$", helped(), re.MULTILINE)[1:3] == ["Run", "Inspect"]
     assert not {"stats", "running", "dead", "drain", "repeats"} & set(program.COMMANDS)

@@ -45,7 +45,12 @@ def test_question_names_the_consequences_and_declining_deletes_nothing(run_cli: 
     burst(mq)
     result = run_cli(*REMOVE, queue, answer="n\n")
     assert (result.code, job.state()) == (1, "completed")
-    for words in (f"1 completed job of queue {queue}?", "own ids become free", "get() calls", "outbox or a flow"):
+    for words in (
+        f"1 completed job of queue {queue}?",
+        "own ids can then be reused",
+        "get() calls",
+        "outbox or a flow",
+    ):
         assert words in result.err
     assert run_cli(*REMOVE, queue, answer="y\n").lines == ["1 result removed"]
     assert job.state() == "absent"
@@ -69,7 +74,7 @@ def test_filter_deletes_only_results_that_are_known_to_match(run_cli: Any, mq: E
     sent = [kept.enqueue("ada"), kept.enqueue("bob"), plain.enqueue("ada")]
     burst(mq)
     assert run_cli(*REMOVE, "--text", " ", "--yes").code == 2
-    assert "all other results stay" in run_cli(*REMOVE, "--text", "ada", "--yes").err
+    assert "all other results will be kept" in run_cli(*REMOVE, "--text", "ada", "--yes").err
     assert [job.state() for job in sent] == ["absent", "completed", "completed"]
     run_cli(*REMOVE, "--since", "1h", "--yes")
     assert [job.state() for job in sent] == ["absent", "absent", "completed"]

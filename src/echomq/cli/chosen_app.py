@@ -76,7 +76,9 @@ def check_same_server(url: str | None) -> None:
         for server in (app_server, app_server.with_url(url))
     }
     if len(servers) > 1:
-        raise InvalidInputError("ECHOMQ_APP and ECHOMQ_URL name two servers: unset one of them, or give --app or --url")
+        raise InvalidInputError(
+            "ECHOMQ_APP and ECHOMQ_URL point to different servers: unset one of them, or pass --app or --url"
+        )
 
 
 def zone() -> str:
@@ -90,12 +92,14 @@ def target(argument: str | None) -> str | None:
     if chosen is None or argument is None:
         return argument if chosen is None else chosen.target
     if chosen.typed and argument != chosen.target:
-        raise InvalidInputError(f"{argument!r:.200} and --app {chosen.target!r:.200} are two apps: give one of them")
+        raise InvalidInputError(
+            f"{argument!r:.200} and --app {chosen.target!r:.200} name different apps: pass only one"
+        )
     return argument
 
 
 def needed(argument: str | None, usage: str) -> str:
     """Like `target`, but raise if no app was given."""
     if (found := target(argument)) is None:
-        raise InvalidInputError(f"APP is missing: write {usage}, or set ECHOMQ_APP")
+        raise InvalidInputError(f"APP is missing: run {usage}, or set ECHOMQ_APP")
     return found

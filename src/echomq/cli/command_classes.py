@@ -19,7 +19,12 @@ _APP_VARIABLE: Final = "ECHOMQ_APP"
 
 _App: TypeAlias = Annotated[
     str | None,
-    typer.Option("--app", metavar="APP", envvar=_APP_VARIABLE, help="The app, as in tasks:mq: its server and prefix."),
+    typer.Option(
+        "--app",
+        metavar="APP",
+        envvar=_APP_VARIABLE,
+        help="Use the server and queue prefix of this app, such as tasks:mq.",
+    ),
 ]
 
 _COMMON: Final = ("app", "url", "fence", "wire", "json", "help")

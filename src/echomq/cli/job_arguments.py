@@ -44,14 +44,14 @@ class _File:
                     data += piece
                     self._check_size(len(data))
         except OSError as error:
-            raise InvalidInputError(f"--arg-file {self.path!r:.200} cannot be read: {error.strerror}") from None
+            raise InvalidInputError(f"could not read --arg-file {self.path!r:.200}: {error.strerror}") from None
         return bytes(data)
 
     def _check_size(self, size: int) -> None:
         if size > self.max_bytes:
             raise InvalidInputError(
-                f"--arg-file {self.path!r:.200} has over {self.max_bytes:,} bytes, too many for the app's max_payload: "
-                "send where it is"
+                f"--arg-file {self.path!r:.200} has over {self.max_bytes:,} bytes, which is too large for the app's "
+                "max_payload: send the file's path or URL instead"
             )
 
     def text(self) -> str:
@@ -59,8 +59,8 @@ class _File:
             return self.read().decode("utf-8-sig")
         except UnicodeDecodeError as error:
             raise InvalidInputError(
-                f"--arg-file {self.path!r:.200} is not UTF-8 at byte {error.start:,}: convert it, or annotate the "
-                "argument as bytes"
+                f"--arg-file {self.path!r:.200} is not valid UTF-8 at byte {error.start:,}: convert it, or annotate "
+                "the argument as bytes"
             ) from None
 
 
@@ -81,27 +81,30 @@ def parse_arguments(
         if not (equals and arguments.takes_keyword(name)):
             args.append(kind(word))
         elif name in kwargs:
-            raise InvalidInputError(f"argument {name!r} is given twice: give it once")
+            raise InvalidInputError(f"argument {name!r} was passed twice: pass it only once")
         else:
             kwargs[name] = kind(value)
     if [*args, *kwargs.values()].count(file("-")) > 1:
-        raise InvalidInputError("--arg-file names standard input twice: it holds one argument")
+        raise InvalidInputError(
+            "--arg-file can read only one argument from standard input, but - was passed more than once"
+        )
     try:
         arguments.named(tuple(args), dict(kwargs))
     except TypeError as error:
-        raise InvalidInputError(f"{error}; it takes {arguments.usage or 'no arguments'}") from None
+        raise InvalidInputError(f"{error}; the job takes {arguments.usage or 'no arguments'}") from None
     return (
         tuple(_value(arguments, index, given) for index, given in enumerate(args)),
         {name: _value(arguments, name, given) for name, given in kwargs.items()},
     )
 
 
-def json_mistake(text: str) -> str:
-    """Describe the syntax error in text that starts like a JSON list or object, including its position.
+def json_mistake(text: str, *, is_json: bool = False) -> str:
+    """Describe the syntax error in text that is meant to be JSON, including its position.
 
-    Return an empty string if the text is valid, or does not look like JSON.
+    Text is meant to be JSON if `is_json` is set, or if it starts like a list or object. Return an empty string for any
+    other text, and for valid JSON.
     """
-    if not text.lstrip().startswith(("[", "{")):
+    if not (is_json or text.lstrip().startswith(("[", "{"))):
         return ""
     try:
         json.loads(text)  # try json first, as it reports the line and column; msgspec then catches what json allows
@@ -125,7 +128,8 @@ def _value(arguments: Arguments, place: int | str, given: str | _File) -> object
         # Also try the text without surrounding whitespace. A file usually ends in a newline, with which a value such as
         # a date would not parse.
         readings += _interpretations(parameter, text.strip())
-    mistake = json_mistake(text)
+    is_json_file = isinstance(given, _File) and given.path.lower().endswith(".json")
+    mistake = json_mistake(text, is_json=is_json_file)
     for reading in readings:
         try:
             value = parameter.decode(reading)
@@ -134,14 +138,14 @@ def _value(arguments: Arguments, place: int | str, given: str | _File) -> object
         except Exception as error:  # noqa: BLE001  (a model's own checks may raise anything)
             why = str(error) if not why or isinstance(reading, dict | list) else why
             continue
-        if mistake and parameter.convert is None:
-            output.warn(f"{label} is sent as text, since it is not valid JSON: {mistake}")
+        if mistake and isinstance(reading, str) and (is_json_file or parameter.convert is None):
+            output.warn(f"{label} will be sent as text, because it is not valid JSON: {mistake}")
         return value
     if mistake:
-        raise InvalidInputError(f"{label} does not fit its annotation as text, and is not valid JSON: {mistake}")
+        raise InvalidInputError(f"{label} does not match its type annotation as text, and is not valid JSON: {mistake}")
     raise InvalidInputError(
-        f"{label} is {text!r:.100}, which does not fit its annotation: {why:.300}; write lists and objects as JSON, "
-        "and dates as 2027-01-04"
+        f"{label} is {text!r:.100}, which does not match its type annotation: {why:.300}; write lists and objects as "
+        "JSON, and dates as 2027-01-04"
     )
 
 

@@ -81,14 +81,18 @@ def _envelope(details: JobDetails) -> Envelope | str | None:
     field = details.payload
     if field is None:
         return None
-    return envelope_of(field.value) if field.whole else f"{field.size:,} bytes: --payload reads it whole"
+    return (
+        envelope_of(field.value)
+        if field.whole
+        else f"{field.size:,} bytes, too large to preview: pass --payload to read it"
+    )
 
 
 def _state(details: JobDetails) -> str:
     if details.job.state is State.COMPLETED:
         return f"completed (its result is kept for {format_duration(details.result_ms)})"
     if details.job.state is State.UNKNOWN:
-        return "unknown: the job is stored but is in no state's set"
+        return "unknown: the job is stored, but is not listed under any state"
     return str(details.job.state.value).replace("_", " ")
 
 
@@ -96,11 +100,11 @@ def _envelope_fields(envelope: Envelope | str | None, job: JobView) -> list[tupl
     if envelope is None:
         return []
     if isinstance(envelope, str):
-        return [("envelope", envelope)]
+        return [("arguments", envelope)]
     takes = [counted(len(envelope.args), "argument")] if envelope.args else []
     takes += [", ".join(envelope.kwargs)] if envelope.kwargs else []
     takes += [f"arguments encoded by the codec {printable(envelope.codec)!r}"] if envelope.codec is not None else []
-    fields = [("takes", " and ".join(takes) or "no arguments")]
+    fields = [("arguments", " and ".join(takes) or "no arguments")]
     fields += [
         (option.keyword.replace("_", " "), _option_text(option, value, job))
         for option in _SHOWN_OPTIONS
@@ -109,7 +113,7 @@ def _envelope_fields(envelope: Envelope | str | None, job: JobView) -> list[tupl
     if envelope.lane_ordered:
         fields.append(("lane ordered", "yes"))
     if envelope.slot_ms is not None:
-        fields.append(("slot", local_and_utc(envelope.slot_ms)))
+        fields.append(("scheduled time", local_and_utc(envelope.slot_ms)))
     if envelope.meta:
         fields.append(("meta", ", ".join(envelope.meta)))
     return fields
@@ -194,7 +198,7 @@ def _times(details: JobDetails) -> list[tuple[str, str]]:
     if job.state is State.COMPLETED and job.finished_ms:
         fields.append(("finished", local_and_utc(job.finished_ms)))
     if job.at_ms is not None and (job.due_ms or not job.waits):
-        label = "lease ends" if job.state is State.ACTIVE else "run-at"
+        label = "lease expires" if job.state is State.ACTIVE else "runs at"
         fields.append((label, f"{local_and_utc(job.at_ms)}, {relative_time(job, job.at_ms)}"))
     if job.died_ms:
         fields.append(("died", f"{local_and_utc(job.died_ms)}, {format_duration(job.now_ms - job.died_ms)} ago"))
@@ -229,7 +233,7 @@ def _timeline(spans: Sequence[SpanInfo], steps: Sequence[Recorded], *, payload: 
 
 def _flow_line(part: FlowPart, job_id: str) -> str:
     if (job := part.job) is None:
-        return f"{part.level + 1:>3}  {'in a row' if part.example else 'and others'}: {part.words}"
+        return f"{part.level + 1:>3}  {'in sequence' if part.example else 'and others'}: {part.words}"
     error = f": {cut(job.cause)}" if job.cause and part.has_failed else ""
     name = cut(job.name or "-") + " (this job)" * (job.id == job_id)
     return f"{part.level + 1:>3}  {job.id}  {name}: {part.words}{error}"
@@ -253,15 +257,15 @@ def _flow(details: JobDetails, *, payload: bool) -> list[tuple[str, str]]:
     fields: list[tuple[str, str]] = []
     if parent := details.job.parent:
         where = f" in queue {queue}" if (queue := details.job.parent_queue) else ""
-        policy = "ignores its death" if details.may_fail else "dies with it"
+        policy = "continues if this job dies" if details.may_fail else "dies if this job dies"
         fields.append(("parent", f"{parent}{where}, which {policy}"))
     if others := parents_of(details)[1:]:
-        fields.append(("further parents", ", ".join(f"{other} in queue {queue}" for queue, other in others)))
+        fields.append(("other parents", ", ".join(f"{other} in queue {queue}" for queue, other in others)))
     if details.outstanding is not None:
         fields.append(("children outstanding", f"{details.outstanding:,}"))
     ends: tuple[tuple[str, Children, bool], ...] = (
         ("children done", details.processed, payload),
-        ("children that failed it", details.failed, True),
+        ("children failed", details.failed, True),
         ("children ignored", details.ignored, True),
     )
     for label, children, values in ends:

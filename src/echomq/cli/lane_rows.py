@@ -18,7 +18,7 @@ def print_lanes(lanes: Sequence[LaneInfo], now_ms: int, *, with_queue: bool) -> 
     spare = ("id",) if all(lane.name for lane in lanes) else ()
     output.table(("queue",) * with_queue + _HEADINGS, rows, spare=spare)
     if any("code" in (lane.limit_from, lane.rate_from) for lane in lanes):
-        output.line("* from the code; any other limit or rate is an operator's")
+        output.line("* set in code; other limits and rates were set by an operator")
 
 
 def _row(lane: LaneInfo, now_ms: int) -> list[str]:

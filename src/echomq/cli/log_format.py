@@ -157,7 +157,7 @@ def _message(record: logging.LogRecord) -> str:
     try:
         return record.getMessage()
     except Exception as error:  # noqa: BLE001  (formatting a user's arguments can raise anything)
-        return f"{_safe_repr(record.msg)} with {_safe_repr(record.args)} (they do not fit: {type(error).__name__})"
+        return f"{_safe_repr(record.msg)} with {_safe_repr(record.args)} (formatting raised {type(error).__name__})"
 
 
 def _now(before_hour: str, before_ms: str) -> str:
@@ -182,7 +182,7 @@ def _safe_repr(value: object) -> str:
     try:
         return ascii(value)
     except Exception as error:  # noqa: BLE001  (as above)
-        return f"<{type(value).__name__}, whose text raised {type(error).__name__}>"
+        return f"<{type(value).__name__}, whose repr() raised {type(error).__name__}>"
 
 
 class _QuietLibraries(logging.Filter):
@@ -273,7 +273,7 @@ def _log_thread_error(about: threading.ExceptHookArgs) -> None:
         return
     error = about.exc_value or about.exc_type()
     name = "a thread" if about.thread is None else f"thread {about.thread.name!r}"
-    log.error("%s has ended with an exception", name, exc_info=(type(error), error, about.exc_traceback))
+    log.error("%s exited with an uncaught exception", name, exc_info=(type(error), error, about.exc_traceback))
 
 
 def _log_unraisable(about: sys.UnraisableHookArgs) -> None:

@@ -26,7 +26,7 @@ _GROUPS: Final = {
         "prometheus": "prometheus.prometheus",
         "demo": "demo.demo",
     },
-    "Look": {
+    "Inspect": {
         "queues": "queues.queues",
         "failures": "failures.failures",
         "waits": "waits.waits",
@@ -35,7 +35,7 @@ _GROUPS: Final = {
         "memory": "memory.memory",
         "health": "health.health",
     },
-    "Look and act": {
+    "Inspect and change": {
         "jobs": "jobs.jobs",
         "job": "job.job",
         "signal": "signal.signal",
@@ -77,8 +77,8 @@ _WITHOUT_APP: Final = ("demo",)
 
 _HELP: Final = """Jobs that run on time, on Valkey or Redis.
 
-Run any command with --help for details and examples. Name your app with --app or ECHOMQ_APP, and the commands use its
-server and prefix.
+Run any command with --help for details and examples. Select your app with --app or ECHOMQ_APP, so that commands use its
+server and queue prefix.
 
 Exit codes: 0 success; 1 failure; 2 invalid arguments; 130 interrupted. Some commands have more; see their help.
 

@@ -64,10 +64,13 @@ class QueueCopy:
         self._existing = [queue for queue in self.queues if queue in self._at_destination]
         self._sides_match = False
 
-    def check(self, *, restart: bool) -> None:
-        """Raise if the copy must not begin. With `restart`, the destination may have incomplete copies."""
+    def check(self, *, restart: bool, to_folder: bool) -> None:
+        """Raise if the copy must not begin. With `restart`, the destination may have incomplete copies.
+
+        `to_folder` says that the destination is the embedded server of `--to-home`.
+        """
         if not self._at_source:
-            raise InvalidInputError("the source has no queue, so there is nothing to copy")
+            raise InvalidInputError("the source has no queues, so there is nothing to copy")
         for queue in self.queues:
             if queue not in self._at_source:
                 raise InvalidInputError(
@@ -83,10 +86,13 @@ class QueueCopy:
                 f"accept a queue as it is by deleting its marker, as in DEL {keys(partial[0]).copying}"
             )
         if taken := set(self._existing).difference(_incomplete(self._destination, self._existing)):
-            raise NotNowError(
-                f"the destination already has {_name_list(taken)}, and queues are never merged: use an empty database, "
-                "or delete each queue there with `echomq pause` and `echomq obliterate`"
+            remedy = (
+                "pass a new folder to --to-home"
+                if to_folder
+                else "use an empty database, or delete each queue there with `echomq pause` and `echomq obliterate`, "
+                "passing the destination as --url"
             )
+            raise NotNowError(f"the destination already has {_name_list(taken)}, and queues are never merged: {remedy}")
         if self._existing and not restart:
             raise NotNowError(
                 f"the destination has an incomplete copy of {_name_list(self._existing)}: {RESTART_ADVICE}"
@@ -111,7 +117,9 @@ class QueueCopy:
         self._compare(destination, source, "comparing the copy with the source")
         self._compare(source, destination, "comparing the source with the copy")
         if changed := [queue for queue, now in self._job_counts().items() if now != before[queue]]:
-            raise NotNowError(f"the source has changed during the copy, in {_name_list(changed)}: stop all its clients")
+            raise NotNowError(
+                f"{_name_list(changed)} changed at the source during the copy: stop all senders and workers"
+            )
         self._sides_match = True
         self._remove_markers()
         return findings
@@ -138,7 +146,7 @@ class QueueCopy:
         for queue, chunk in self._chunks(read_from, step):
             if key := other.run(copying.compare(queue, chunk)):
                 raise NotNowError(
-                    f"the source or the destination has changed during the copy, because {cut(key)} differs: "
+                    f"the source or the destination changed during the copy ({cut(key)} differs): "
                     "stop all senders and workers, and check that neither server evicts keys"
                 )
 
@@ -213,7 +221,7 @@ def _refuse_workers(side: str, server: Connector, queues: Collection[str]) -> No
     """
     if served := [queue for queue, seen in _for_each(server, queue_view.queue, queues).items() if seen.workers_alive]:
         raise NotNowError(
-            f"the {side} has live workers, in {_name_list(served)}: stop them first "
+            f"the {side} has live workers serving {_name_list(served)}: stop them first "
             f"(one that was killed counts as live for up to {queue_view.LIVE_MS // 1_000} seconds)"
         )
 

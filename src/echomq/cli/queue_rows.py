@@ -62,10 +62,11 @@ def notes(overview: QueueOverview) -> str:
     if overview.failing:
         parts.append(failing_note(overview))
     if seen.outbox:
-        parts.append(f"{seen.outbox:,} parent {'notice' if seen.outbox == 1 else 'notices'} to deliver")
+        parts.append(f"{seen.outbox:,} {'notice' if seen.outbox == 1 else 'notices'} to deliver to parent jobs")
     if seen.rejected:
         parts.append(
-            f"{count_text(seen.rejected, at_least=seen.rejected >= _MOST_REJECTED)} malformed parent notices set aside"
+            f"{count_text(seen.rejected, at_least=seen.rejected >= _MOST_REJECTED)} malformed notices to parent jobs "
+            "set aside"
         )
     if overview.dead_warning:
         parts.append(overview.dead_warning)
@@ -86,13 +87,13 @@ def _blocked_by(hold: Backlog, seen: QueueView) -> str:
     if hold.why is HoldReason.LANE_LIMIT:
         return f"in {counted(hold.lanes, 'lane')} at {'its' if hold.lanes == 1 else 'their'} limit"
     if hold.why is HoldReason.LANE_RATE:
-        return f"in {counted(hold.lanes, 'lane')} at {'its' if hold.lanes == 1 else 'their'} rate"
+        return f"in {counted(hold.lanes, 'lane')} at {'its' if hold.lanes == 1 else 'their'} rate limit"
     if hold.why in (HoldReason.LANE_RETRY, HoldReason.LANE_ORDER):
         return f"in {counted(hold.lanes, 'ordered lane')}"
     if hold.why is HoldReason.CEILING:
-        return f"by the ceiling of {seen.settings.ceiling:,}"
+        return f"by the concurrency limit of {seen.settings.ceiling:,}"
     if hold.why is HoldReason.RATE:
-        return f"by the rate of {rate_text(seen.settings)} for {format_duration(seen.rate_whole_in_ms)} more"
+        return f"by the rate limit of {rate_text(seen.settings)} for another {format_duration(seen.rate_whole_in_ms)}"
     return "by the pause"
 
 
@@ -100,7 +101,7 @@ def failing_note(overview: QueueOverview) -> str:
     """Count the jobs that have failed and are being retried, and name the one that failed most often."""
     count = f"{count_text(overview.failing.jobs, at_least=overview.failing.at_least)} retrying"
     if not overview.failing.jobs:
-        return f"{count} (only 200 are tracked: look for others with echomq jobs --state retrying)"
+        return f"{count} (only 200 are tracked: list the others with echomq jobs --state retrying)"
     if (job := overview.failing.worst) is None:
         return count
     failures = counted(job.failures, "failure")
@@ -115,7 +116,7 @@ def failing_json(overview: QueueOverview) -> dict[str, object]:
 
 def lapsed_note(overview: QueueOverview) -> str:
     """Describe the active jobs whose leases have expired."""
-    clause = "whose lease lapsed" if overview.seen.lapsed == 1 else "whose leases lapsed, the first"
+    clause = "whose lease expired" if overview.seen.lapsed == 1 else "whose leases expired, the first"
     return f"{counted(overview.seen.lapsed, 'active job')} {clause} {format_duration(overview.lapsed_ms)} ago"
 
 
@@ -196,7 +197,7 @@ def waiting_work(overview: QueueOverview) -> str:
     """Describe the work that is waiting for a worker."""
     parts = [f"{counted(overview.servable, 'job')} could start"] if overview.servable else []
     parts += [f"{lapsed_note(overview)} could run again"] if overview.lapsed_ms else []
-    return " and ".join(parts) or "something is due"
+    return " and ".join(parts) or "scheduled work is due"
 
 
 def settings_text(limits: QueueSettings) -> list[tuple[str, str]]:

@@ -17,10 +17,10 @@ from echomq.protocol.verbs import result_purge
 from echomq.wire import Connector
 
 _CONSEQUENCES: Final = (
-    "Their own ids become free, and waiting get() calls lose their results. "
-    "A repeated send, from the outbox or a flow across queues, could run such a job again."
+    "Their own ids can then be reused, and pending get() calls will not receive the results. "
+    "If the outbox or a flow across queues repeats the send of such a job, it could run again."
 )
-_UNMATCHED: Final = "a filter matches only completed jobs that have keep_info; all other results stay"
+_UNMATCHED: Final = "a filter matches only completed jobs that have keep_info; all other results will be kept"
 
 
 def remove_results(

@@ -21,14 +21,25 @@ _PROGRESS_INTERVAL_S: Final = 0.25
 
 Since: TypeAlias = Annotated[
     str | None,
-    typer.Option("--since", metavar="TIME", help="Only from this time on: 12h, 22:00, yesterday, '2027-01-04 9:00'."),
+    typer.Option(
+        "--since",
+        metavar="TIME",
+        help="Select only jobs from this time onwards, such as 12h (ago), 22:00, yesterday or '2027-01-04 9:00'.",
+    ),
 ]
 Until: TypeAlias = Annotated[
-    str | None, typer.Option("--until", metavar="TIME", help="Only up to this time. A day alone is all of that day.")
+    str | None,
+    typer.Option(
+        "--until",
+        metavar="TIME",
+        help="Select only jobs up to this time. A date without a time includes that whole day.",
+    ),
 ]
 Zone: TypeAlias = Annotated[
     str | None,
-    typer.Option("--tz", metavar="ZONE", help="The zone of --since and --until. Default: the app's, else UTC."),
+    typer.Option(
+        "--tz", metavar="ZONE", help="The time zone for --since and --until. Default: the app's time zone, or UTC."
+    ),
 ]
 
 

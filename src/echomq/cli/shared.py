@@ -31,24 +31,34 @@ Url: TypeAlias = Annotated[
         "--url",
         metavar="URL",
         envvar="ECHOMQ_URL",
-        help="The server. Default: the app's, else the embedded one.",
+        help="The server to connect to. Default: the app's server, or the embedded server.",
         show_default=False,
     ),
 ]
 AppUrl: TypeAlias = Annotated[
     str | None,
-    typer.Option(metavar="URL", help="The server. Default: the app's, else $ECHOMQ_URL, else the embedded one."),
+    typer.Option(
+        metavar="URL",
+        help="The server to connect to. Default: the app's server, then $ECHOMQ_URL, then the embedded server.",
+    ),
 ]
 Json: TypeAlias = Annotated[bool, typer.Option("--json", help="Print one JSON document and nothing else.")]
 Fence: TypeAlias = Annotated[
     str | None,
-    typer.Option("--fence", metavar="TEXT", help="The version string of a server shared with another client."),
+    typer.Option(
+        "--fence",
+        metavar="TEXT",
+        help="The version string stored on the server, if you share it with another implementation of the protocol.",
+    ),
 ]
 Yes: TypeAlias = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 Exact: TypeAlias = Annotated[
-    bool, typer.Option("--exact", help="Scan every key for queues and read every lane, however many there are.")
+    bool,
+    typer.Option(
+        "--exact", help="Scan all keys to find queues, and count the jobs in every lane instead of estimating."
+    ),
 ]
-New: TypeAlias = Annotated[bool, typer.Option("--new", help="Allow a name that does not exist yet.")]
+New: TypeAlias = Annotated[bool, typer.Option("--new", help="Allow a queue or lane that does not exist yet.")]
 
 _UNITS: Final = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 
@@ -57,14 +67,19 @@ _QUOTED_CHARS: Final = 100
 
 Imports: TypeAlias = Annotated[
     list[str] | None,
-    typer.Option("--import", metavar="MODULE", help="Import this module too, for the jobs in it. Repeatable."),
+    typer.Option(
+        "--import",
+        metavar="MODULE",
+        help="Also import this module, to register the jobs that it defines. May be repeated.",
+    ),
 ]
 WireText: TypeAlias = Annotated[
     str | None,
     typer.Option(
         "--wire",
         metavar="4|6|auto",
-        help="Wire version: 4 uses scripts, 6 requires the native module, auto uses the module if it is loaded.",
+        help="The protocol version to use: 4 uses Lua scripts, 6 requires the native module, and auto uses the module "
+        "if it is loaded.",
         show_default=False,
     ),
 ]
@@ -79,7 +94,7 @@ def parse_wire(text: str | None) -> Wire | None:
 
 def integer(least: int, most: int = MAX_MS) -> Callable[[str], int]:
     """Return a parser for an integer option."""
-    allowed = f"{least} or more" if most == MAX_MS else f"from {least} to {most}"
+    allowed = f"of {least} or more" if most == MAX_MS else f"from {least} to {most}"
 
     def parse(text: str) -> int:
         try:
@@ -87,14 +102,16 @@ def integer(least: int, most: int = MAX_MS) -> Callable[[str], int]:
         except ValueError:
             number = least - 1
         if not least <= number <= most:
-            raise typer.BadParameter(f"{str(text)[:_QUOTED_CHARS]!r}; a whole number, {allowed}, is allowed")
+            raise typer.BadParameter(f"must be a whole number {allowed}, not {str(text)[:_QUOTED_CHARS]!r}")
         return number
 
     return parse
 
 
-Host: TypeAlias = Annotated[str, typer.Option(metavar="ADDRESS", help="Where to listen.")]
-Port: TypeAlias = Annotated[int, typer.Option(parser=integer(0, 65_535), metavar="N", help="0 picks a free port.")]
+Host: TypeAlias = Annotated[str, typer.Option(metavar="ADDRESS", help="The address to listen on.")]
+Port: TypeAlias = Annotated[
+    int, typer.Option(parser=integer(0, 65_535), metavar="N", help="The port to listen on, or 0 to pick a free one.")
+]
 
 
 def seconds(least: float) -> Callable[[str], float]:
@@ -107,8 +124,8 @@ def seconds(least: float) -> Callable[[str], float]:
             number = least - 1
         if not isfinite(number) or number < least:
             raise typer.BadParameter(
-                f"{str(text)[:_QUOTED_CHARS]!r}; a number of seconds, {least:g} or more, is allowed, "
-                "or a span such as 30s, 5m or 1h30m"
+                f"must be a number of seconds ({least:g} or more) or a duration such as 30s, 5m or 1h30m, not "
+                f"{str(text)[:_QUOTED_CHARS]!r}"
             )
         return number
 
@@ -126,7 +143,7 @@ def size(text: str) -> int:
         number = 0
     if number < 1:
         raise typer.BadParameter(
-            f"{text[:_QUOTED_CHARS]!r}; a number of bytes, optionally with K, M or G, is allowed: 512M"
+            f"must be a number of bytes, optionally followed by K, M or G (such as 512M), not {text[:_QUOTED_CHARS]!r}"
         )
     return number
 
@@ -144,15 +161,17 @@ def queue_name(given: str | list[str] | None) -> str | list[str] | None:
 def check_not_url(queue: str) -> None:
     """Reject a queue name that is a URL with a password, since queue names are stored and displayed."""
     if (shown := without_passwords(queue)) != queue:
-        raise InvalidInputError(f"{shown!r:.200} is a URL, not a queue: give the server with --url")
+        raise InvalidInputError(f"{shown!r:.200} is a URL, not a queue name: pass the server with --url")
 
 
 Queue: TypeAlias = Annotated[
-    str, typer.Argument(metavar="QUEUE", help="The queue.", show_default=False, callback=queue_name)
+    str, typer.Argument(metavar="QUEUE", help="The name of the queue.", show_default=False, callback=queue_name)
 ]
 AnyQueue: TypeAlias = Annotated[
     str | None,
-    typer.Argument(metavar="QUEUE", help="One queue. Default: all.", show_default=False, callback=queue_name),
+    typer.Argument(
+        metavar="QUEUE", help="The name of a queue. Default: all queues.", show_default=False, callback=queue_name
+    ),
 ]
 
 
@@ -171,8 +190,8 @@ def embedded_server(source: EmbeddedSource | None = None, *, creates: bool) -> S
     source = source or server_choice.embedded_source()
     if not creates and source.is_missing:
         raise EmbeddedServerError(
-            f"there is no embedded server in {source.home}: run this in your project's folder, or give --app or --url; "
-            f"{server_choice.url_advice()}"
+            f"there is no embedded server in {source.home}: run this command in your project's folder, or pass --url "
+            f"or --app (in a Django project, --app echomq.django:mq); {server_choice.url_advice()}"
         )
     print(server_choice.describe(source), file=sys.stderr)
     return source
@@ -180,7 +199,7 @@ def embedded_server(source: EmbeddedSource | None = None, *, creates: bool) -> S
 
 def _check_no_fence(fence: str | None, target: str) -> None:
     if fence is not None:
-        raise InvalidInputError(f"the app {target!r:.200} has its own fence: leave out --fence")
+        raise InvalidInputError(f"the app {target!r:.200} sets its own fence: omit --fence")
 
 
 def app_or_server(target: str | None, url: str | None, fence: str | None) -> EchoMQ:
@@ -253,7 +272,7 @@ def known_queue(conn: Connector, queue: str, *, new: bool = False) -> str:
     if queue in names:
         return queue
     if not names:
-        raise InvalidInputError(f"there is no queue {queue!r}, nor any other, on this server")
+        raise InvalidInputError(f"there is no queue {queue!r}: this server has no queues")
     raise InvalidInputError(f"there is no queue {queue!r} on this server; nearest: {nearest(queue, names)}")
 
 
@@ -283,7 +302,7 @@ def find_lane(conn: Connector, queue: str, lane: str, *, new: bool = False) -> L
         return found
     seen = conn.run(queue_view.queue(queue))
     if seen.completed or seen.failed:
-        output.warn(f"lane {lane!r} of queue {queue!r} has no job or setting; if you expected some, check its name")
+        output.warn(f"lane {lane!r} of queue {queue!r} has no jobs or settings; if you expected some, check its name")
         return found
     named = [info.name or info.id for info in conn.run(lanes(queue))]
     raise InvalidInputError(f"queue {queue!r} has no lane {lane!r}; nearest: {nearest(lane, named)}")
@@ -293,7 +312,7 @@ def chosen_action(given: dict[str, object]) -> str:
     """Return which of these mutually exclusive options was given, or an empty string."""
     chosen = [name for name, value in given.items() if value is not None and value is not False]
     if len(chosen) > 1:
-        raise InvalidInputError(f"{' and '.join(chosen)} cannot be combined: give one of them")
+        raise InvalidInputError(f"{' and '.join(chosen)} cannot be combined: pass only one")
     return chosen[0] if chosen else ""
 
 
@@ -311,7 +330,9 @@ def number_or_none(what: str, text: str, *, least: int) -> int | None:
     if text == "none":
         return None
     if not (text.isascii() and text.isdigit()) or not least <= int(text) <= MAX_MS:
-        raise InvalidInputError(f"{what} {text!r}: a whole number of {least} or more is allowed, or none for no limit")
+        raise InvalidInputError(
+            f"{what} must be a whole number of {least} or more, or 'none' for no limit, not {text!r}"
+        )
     return int(text)
 
 
@@ -326,16 +347,18 @@ def _prompt(question: str) -> str:
 def require_yes(*, json: bool, yes: bool) -> None:
     """Require `--yes` for a destructive action under `--json`, which never prompts."""
     if json and not yes:
-        raise InvalidInputError("--json cannot ask for confirmation, so nothing was changed: add --yes to go on")
+        raise InvalidInputError("cannot ask for confirmation with --json, so nothing was changed: add --yes to confirm")
 
 
 def confirm(question: str, *, yes: bool) -> None:
     """Ask before doing something irreversible. Anything other than yes raises `DeclinedError`."""
     if not yes and _prompt(f"{question} [y/N]").lower() not in ("y", "yes"):
-        raise DeclinedError("nothing was changed: say yes when asked, or give --yes")
+        raise DeclinedError("nothing was changed: answer yes at the prompt, or pass --yes")
 
 
 def confirm_by_typing(question: str, expected: str, *, yes: bool) -> None:
     """Like `confirm`, but the user must type the name of what will be deleted."""
-    if not yes and (answer := _prompt(f"{question} Type its name to go on:")) != expected:
-        raise DeclinedError(f"nothing was changed: {answer!r} is not {expected!r}; type the name, or give --yes")
+    if not yes and (answer := _prompt(f"{question} Type its name to confirm:")) != expected:
+        raise DeclinedError(
+            f"nothing was changed: you typed {answer!r} instead of {expected!r}; type the name, or pass --yes"
+        )

@@ -32,16 +32,15 @@ def _describe(error: Any, message: str) -> str:
     param = getattr(error, "param", None)
     option = getattr(error, "option_name", None)
     if option is not None and not hasattr(error, "possibilities"):
-        return f"{option} needs a value, see --help" if "requires" in message else f"{option} takes no value"
+        return f"{option} requires a value; see --help" if "requires" in message else f"{option} takes no value"
     if context is None:
         return message.rstrip(".")
     command = _command_path(context)
     if found := _NO_COMMAND.match(message):
         return f"{command} has no command {found[1]!r}; {_suggest_command(found[1], context)}"
     if found := _EXTRA.match(message):
-        return (
-            f"{found[1]!r} is unexpected: {command} takes {_arguments(context) or 'no argument'}, see {command} --help"
-        )
+        takes = _arguments(context) or "no arguments"
+        return f"unexpected argument {found[1]!r}: {command} takes {takes}; see {command} --help"
     if option is not None and option[1:].isdigit():
         return f"{command} has no option {option!r}; put -- before arguments that begin with a dash"
     if option is not None:
@@ -58,19 +57,19 @@ def _describe(error: Any, message: str) -> str:
         return message.rstrip(".")
     name = _name(param)
     if message.startswith("Missing"):
-        return f"{name} is missing: {command} {_arguments(context)}, see {command} --help"
+        return f"{name} is missing: run {command} {_arguments(context)}; see {command} --help"
     detail = str(error.message).removeprefix("Value error, ").rstrip(".")
     if found := _CHOICES.fullmatch(detail):
         near = nearest(found[1][1:-1], re.findall("'([^']*)'", found[2]))
-        return f"{name} is {found[1]}; nearest: {near}"
-    return f"{name} is {detail}" if detail.startswith(("'", '"')) else f"{name}: {detail}"
+        return f"{found[1]} is not a valid value for {name}; nearest: {near}"
+    return f"{name} {detail}" if detail.startswith("must be ") else f"{name}: {detail}"
 
 
 def _suggest_command(word: str, context: Any) -> str:
     if context.parent is None and word in ("retry", "cancel", "remove", "promote"):
-        return f"write echomq job ID --{word.replace('promote', 'now')}"
+        return f"use echomq job ID --{word.replace('promote', 'now')}"
     if context.parent is None and word == "reschedule":
-        return "write echomq job ID --at TIME"
+        return "use echomq job ID --at TIME"
     return (
         f"nearest: {nearest(word, [name for name, command in context.command.commands.items() if not command.hidden])}"
     )

@@ -32,7 +32,7 @@ def test_wrong_lane_counts_are_reported_and_repaired_with_mend_flag(run_cli: Any
     assert result.lines[-1].startswith(f"queue {shop.queue}: 2 problems")
     result = run_cli("audit", shop.queue, "--mend")
     assert result.code == 0
-    assert result.lines[-1] == f"queue {shop.queue}: 2 problems, 0 left after mending"
+    assert result.lines[-1] == f"queue {shop.queue}: 2 problems, 0 left after the repair"
     assert shop.raw.execute("LRANGE", shop.keys.ring, 0, -1) == [ACME.encode()]
     assert shop.raw.execute("EXISTS", shop.keys.gactive) == 0
     assert run_cli("audit", shop.queue).code == 0

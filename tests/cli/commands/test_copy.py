@@ -75,7 +75,7 @@ def test_copying_only_part_of_a_flow_warns_and_exits_3(run_cli, server, other):
         chain(*(mq.remote("step", queue=name).s() for name in ("first", "last"))).enqueue()
     assert run_cli("copy", "lats", "--to", other.url).code == 2
     result = run_cli("copy", "last", "--to", other.url)
-    assert (result.code, "left out: first" in result.err) == (3, True)
+    assert (result.code, "not being copied: first" in result.err) == (3, True)
     assert all(key.startswith(b"emq:{last}") for key in contents(other))
     assert run_cli("copy", "first", "--to", other.url).code == 0
 
@@ -93,6 +93,7 @@ def test_an_existing_queue_is_never_overwritten(run_cli, shop, server):
     shop.put()
     before, result = contents(server), run_cli("copy", "--to", server.url, "--restart")
     assert (result.code, "already has" in result.err, contents(server)) == (1, True, before)
+    assert "`echomq obliterate`, passing the destination as --url" in result.err
 
 
 @pytest.mark.parametrize("change", ["send", "edit", "delete", "interrupt"])
@@ -129,6 +130,16 @@ def test_key_that_expires_during_the_copy_does_not_fail_it(run_cli, shop, other,
     at_step["copying"] = lambda: shop.raw.execute("SET", key, 1, "PX", 100)
     at_step["auditing"] = lambda: wait_until(lambda: not shop.raw.execute("EXISTS", key))
     assert run_cli("copy", "--to", other.url).code == 0
+
+
+@pytest.mark.slow
+def test_second_copy_into_a_folder_advises_a_new_folder_and_not_deletion(run_cli, shop):
+    shop.put()
+    with embedded.folder() as home:
+        assert run_cli("copy", "--to-home", str(home)).code == 0
+        result = run_cli("copy", "--to-home", str(home))
+    assert result.code == 1
+    assert result.err.endswith(f"queue {shop.queue}, and queues are never merged: pass a new folder to --to-home\n")
 
 
 @pytest.mark.slow

@@ -42,7 +42,7 @@ def test_dead_jobs_are_listed_with_error_and_time_of_death(run_cli: Any, shop: A
     assert reply["jobs"][0]["died_ms"] < reply["now_ms"] - 2 * HOUR_MS
     result = run_cli("dead", shop.queue, "--limit", "1")
     assert len(result.lines) == 3
-    assert result.lines[-1] == f"1 listed, of 4 dead jobs in queue {shop.queue}; 1 looked at"
+    assert result.lines[-1] == f"listed 1 of 4 dead jobs in queue {shop.queue}; 1 examined"
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ def test_job_retried_elsewhere_during_the_prompt_is_skipped(
     assert result.code == 0, result.err
     assert isinstance(sys.stdin, Slow)
     assert "3 dead jobs" in result.out
-    assert result.out.endswith(f"; 1 no longer dead{', or with a child that is deleted' * (action == '--retry')}\n")
+    assert result.out.endswith(f"; 1 skipped (no longer dead{', or a child was deleted' * (action == '--retry')})\n")
     assert shop.row(dead_jobs["send"])["state"] == "pending"
     assert shop.raw.execute("ZCARD", shop.keys.dead) == 0
 
@@ -120,7 +120,7 @@ def test_no_prompt_without_dead_jobs(run_cli: Any, shop: Any) -> None:
     shop.put()
     result = run_cli("dead", shop.queue, "--purge")
     assert (result.code, result.err) == (0, "")
-    assert run_cli("dead", shop.queue).lines == [f"0 listed, of 0 dead jobs in queue {shop.queue}; 0 looked at"]
+    assert run_cli("dead", shop.queue).lines == [f"listed 0 of 0 dead jobs in queue {shop.queue}; 0 examined"]
 
 
 @pytest.mark.parametrize("span", ["2", "two hours", "-1h", "1y", "", "99999999999999w"])

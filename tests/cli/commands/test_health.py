@@ -67,14 +67,14 @@ def reach_ceiling(shop: Any) -> str:
     shop.hold()
     shop.put()
     shop.run(admin.set_ceiling(shop.queue, 1))
-    return "1 blocked by the ceiling of 1 "
+    return "1 blocked by the concurrency limit of 1 "
 
 
 def spend_rate(shop: Any) -> str:
     shop.run(admin.set_rate(shop.queue, 1, period_ms=3_600_000))
     shop.hold()
     shop.put()
-    return "1 blocked by the rate of 1 in 1h for 59m 55s more"
+    return "1 blocked by the rate limit of 1 in 1h for another 59m 55s"
 
 
 @pytest.mark.parametrize("hold", [pause_lane, fill_lanes, pause_queue, reach_ceiling, spend_rate])
@@ -159,8 +159,8 @@ def test_expired_leases_make_health_exit_4_despite_a_live_worker(run_cli: Any, s
     shop.run(workers.beat(shop.queue, "other", b"{}"))
     result = run_cli("health", shop.queue)
     assert result.code == 4
-    assert "3 active jobs whose leases lapsed, the first 14s ago" in result.out
-    assert "3 active jobs whose leases lapsed" in notes_of(run_cli, shop.queue)
+    assert "3 active jobs whose leases expired, the first 14s ago" in result.out
+    assert "3 active jobs whose leases expired" in notes_of(run_cli, shop.queue)
     assert seen(run_cli, shop.queue)["lapsed"] == 3
 
 
@@ -170,12 +170,12 @@ def test_expired_leases_are_reported_when_no_worker_is_alive(run_cli: Any, shop:
     frozen(shop, silent_ms=45_000)
     result = run_cli("health", shop.queue)
     assert result.code == 3
-    assert result.out.endswith("no live worker serves it and 1 active job whose lease lapsed 14s ago\n")
+    assert result.out.endswith("no live worker serves it and 1 active job whose lease expired 14s ago\n")
     shop.put()
     result = run_cli("health", shop.queue)
     assert result.code == 3
     assert "1 job waiting, the oldest" in result.out
-    assert "1 active job whose lease lapsed 14s ago" in result.out
+    assert "1 active job whose lease expired 14s ago" in result.out
 
 
 TASKS = """
@@ -212,7 +212,7 @@ def test_frozen_worker_is_listed_as_silent_and_its_expired_lease_is_reported(
         wait_until(lambda: run_cli("workers").lines[1].endswith("silent"), what="it counts as silent")
         result = run_cli("health", shop.queue)
         assert result.code == 3
-        assert "1 active job whose lease lapsed" in result.out
+        assert "1 active job whose lease expired" in result.out
     finally:
         worker.kill()
         worker.wait()

@@ -26,7 +26,7 @@ def test_a_job_is_found_in_whichever_queue_has_it(run_cli: Any, open_queue: Call
     result = run_cli("job", job_id, "--queue", f"{queue}-2")
     assert (result.code, "is not in queue" in result.err) == (2, True)
     result = run_cli("job", mint())
-    assert (result.code, "is in none of 3 queues" in result.err) == (2, True)
+    assert (result.code, "was not found in the 3 queues searched" in result.err) == (2, True)
     assert run_cli("job", "JOB123").code == 2
     assert run_cli("job", "USR0NgWEfAEJfs").code == 2
 
@@ -39,7 +39,7 @@ def test_a_job_is_found_by_its_own_id(run_cli: Any, shop: Any) -> None:
     assert run_cli("job", "order <17>", "--json").json["own_id"] == "order <17>"
     assert (seen["job"], seen["own id"]) == (job_id, "order <17>")
     result = run_cli("job", "order 18")
-    assert (result.code, "nor is it the own id of a job" in " ".join(result.err.split())) == (2, True)
+    assert (result.code, "no job has it as its own id either" in " ".join(result.err.split())) == (2, True)
 
 
 def test_shared_child_lists_its_additional_parents(run_cli: Any, shop: Any) -> None:
@@ -47,7 +47,7 @@ def test_shared_child_lists_its_additional_parents(run_cli: Any, shop: Any) -> N
     leader = flows.Node(shop.queue, first, b"p", (flows.Node(shop.queue, child, b"c"),))
     shop.run(flows.add_bulk([leader, flows.Node(shop.queue, second, b"p", shares_child=True)]))
     seen = facts(run_cli("job", child))
-    assert (seen["further parents"], "also" in seen) == (f"{second} in queue {shop.queue}", False)
+    assert (seen["other parents"], "also" in seen) == (f"{second} in queue {shop.queue}", False)
 
 
 def test_send_options_are_shown(run_cli: Any, shop: Any) -> None:
@@ -80,7 +80,7 @@ def test_active_job_shows_its_worker_progress_and_log_but_hides_arguments(run_cl
     shop.run(workers.beat(shop.queue, "box:2:cd", json.dumps({"ids": [mint()]})))
     assert facts(run_cli("job", job.id))["claimed by"].startswith("box:1:ab, for ")
     assert run_cli("job", job.id, "--json").json["held_by"] == "box:1:ab"
-    assert seen["takes"] == "1 argument and subject"
+    assert seen["arguments"] == "1 argument and subject"
     assert result.lines[-3:] == ["log, the last 2 of 2 lines:", r"  first \x1b[2J line", "  second line"]
     assert "secret@" not in result.out
     assert "hush" not in result.out
@@ -121,8 +121,8 @@ def test_flow_parent_shows_its_children_and_children_show_their_parent(run_cli: 
     assert seen["children ignored"] == f"1: {ignored} (no luck)"
     reply = run_cli("job", open_, "--json").json
     assert (reply["flow"]["parent"], reply["flow"]["parent_queue"]) == (parent, queue)
-    assert facts(run_cli("job", open_))["parent"] == f"{parent} in queue {queue}, which dies with it"
-    assert facts(run_cli("job", ignored))["parent"] == f"{parent}, which ignores its death"
+    assert facts(run_cli("job", open_))["parent"] == f"{parent} in queue {queue}, which dies if this job dies"
+    assert facts(run_cli("job", ignored))["parent"] == f"{parent}, which continues if this job dies"
 
 
 def test_job_with_only_a_stored_result_is_shown_as_completed(run_cli: Any, shop: Any) -> None:
@@ -161,7 +161,8 @@ def test_retried_parent_with_unfinished_children_awaits_them_again(
             assert result.json == {"id": parent, "queue": queue, "action": "retry", "outcome": "held", "taken_along": 0}
         else:
             assert (
-                result.out == f"job {parent} of queue {queue} waits again until {left} done, with its failures reset\n"
+                result.out
+                == f"job {parent} of queue {queue} will wait until {left} done, with its failure count reset\n"
             )
 
 
@@ -194,7 +195,7 @@ def test_at_and_after_move_a_delayed_job(run_cli: Any, shop: Any) -> None:
     assert before <= moved["run_at_ms"] - 7_200_000 <= shop.raw.now_ms()
     for words in (("--at", "5m"), ("--at", "18:00", "--now"), ("--tz", "UTC"), ("--after", "1e99")):
         assert (run_cli("job", job_id, *words).code, due_ms()) == (2, moved["run_at_ms"])
-    assert "it runs at once" in run_cli("job", job_id, "--at", "2020-01-01").err
+    assert "the job is due immediately" in run_cli("job", job_id, "--at", "2020-01-01").err
     result = run_cli("job", shop.put(), "--after", "0")
     assert (result.code, "is pending: only a delayed or retrying job" in result.err) == (1, True)
 
@@ -207,7 +208,7 @@ def test_a_job_is_removed_unless_a_worker_holds_it(run_cli: Any, shop: Any) -> N
     held, token = shop.hold()
     shop.run(workers.keep_leases(shop.queue, [(held, token)]))
     result = run_cli("job", held, "--remove")
-    assert (result.code, "is running on a worker: --cancel" in result.err) == (1, True)
+    assert (result.code, "is running on a worker: ask it to stop with --cancel" in result.err) == (1, True)
     assert shop.row(held)["state"] == "active"
 
 
@@ -219,7 +220,7 @@ def test_a_cancel_kills_a_pending_job_and_asks_an_active_one_to_stop(run_cli: An
     assert shop.members(shop.keys.dead) == [waiting]
     assert shop.row(waiting)["last_error"] == "cancelled: wrong address"
     result = run_cli("job", held, "--cancel")
-    assert "its worker is told to stop" in result.out
+    assert "asked its worker to stop it" in result.out
     assert shop.row(held)["cancel"] == "cancelled"
     assert shop.members(shop.keys.active) == [held]
 
@@ -227,7 +228,7 @@ def test_a_cancel_kills_a_pending_job_and_asks_an_active_one_to_stop(run_cli: An
 def test_conflicting_action_flags_exit_2(run_cli: Any, shop: Any) -> None:
     job_id = shop.put()
     result = run_cli("job", job_id, "--remove", "--cancel")
-    assert result.err == "echomq: --remove and --cancel cannot be combined: give one of them\n"
+    assert result.err == "echomq: --remove and --cancel cannot be combined: pass only one\n"
     assert result.code == 2
     assert run_cli("job", job_id, "--reason", "x").code == 2
     assert shop.row(job_id)["state"] == "pending"

@@ -16,7 +16,7 @@ def test_steps_are_listed_but_their_values_need_the_payload_flag(run_cli: Any, c
     for text in ("it waits for signal <i>review</i>", f"step {BILL}: ", "signal late: timed out", "pack: sent 2 jobs"):
         assert text in plain
     assert ("step card: 11 bytes" in plain, 'step card: "4111 1111"' in whole) == (True, True)
-    assert not any(word in plain for word in ("4111", "run-at", "memo", "reached", "due_ms"))
+    assert not any(word in plain for word in ("4111", "runs at", "memo", "reached", "due_ms"))
     document = run_cli("job", job.id, "--json")
     assert sorted((each["kind"], each["name"]) for each in document.json["steps"]) == sorted(ENTRIES)
     assert "4111" not in document.out

@@ -40,7 +40,7 @@ def test_running_and_failures_commands_list_their_job_ids(run_cli: Any, shop: An
     assert run_cli("running").lines[1].split()[:4] == [active, "film", shop.queue, "one"]
     assert "args" not in run_cli("running", "--json").json["running"][0]
     assert run_cli("failures").lines[1].endswith(f"{dead}  TimeoutError: no answer")
-    assert "raise --scan" in run_cli("failures", "--scan", "1").err
+    assert "increase --scan" in run_cli("failures", "--scan", "1").err
 
 
 def test_json_field_names_match_the_python_api(run_cli: Any, shop: Any, server: Server) -> None:

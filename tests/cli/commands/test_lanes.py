@@ -38,7 +38,7 @@ def test_listing_shows_depth_limit_weight_and_pause_of_each_lane(run_cli: Any, s
     assert heading.split()[:3] == ["LANE", "ID", "DEPTH"]
     assert first.split()[:3] == ["acme", ACME, "2"]
     assert second.endswith("paused")
-    assert end == f"2 listed, of 2 lanes in queue {shop.queue} with 3 jobs waiting"
+    assert end == f"listed 2 of 2 lanes in queue {shop.queue}, with 3 jobs waiting"
     assert list(by_text(run_cli("lanes", shop.queue, "zeta", "--json").json)) == ["zeta"]
     assert list(by_text(run_cli("lanes", shop.queue, "--most", "1", "--json").json)) == ["acme"]
 
@@ -49,7 +49,7 @@ def test_lane_can_be_paused_and_resumed(run_cli: Any, shop: Any) -> None:
     assert reply == {"queue": shop.queue, "lane": ACME, "action": "pause", "outcome": "paused"}
     assert shop.raw.execute("SMEMBERS", shop.keys.paused) == [ACME.encode()]
     assert shop.raw.execute("LRANGE", shop.keys.ring, 0, -1) == []
-    assert run_cli("lanes", shop.queue, ACME, "--resume").out == f"lane {ACME} of queue {shop.queue} is resumed\n"
+    assert run_cli("lanes", shop.queue, ACME, "--resume").out == f"lane {ACME} of queue {shop.queue} was resumed\n"
     assert shop.raw.execute("LRANGE", shop.keys.ring, 0, -1) == [ACME.encode()]
 
 
@@ -129,7 +129,7 @@ def test_listing_many_lanes_takes_few_script_calls(run_cli: Any, shop: Any) -> N
 
 def test_queue_without_lanes_lists_none_and_rejects_a_lane_name(run_cli: Any, shop: Any) -> None:
     shop.put()
-    assert run_cli("lanes", shop.queue).lines == [f"0 listed, of 0 lanes in queue {shop.queue} with 0 jobs waiting"]
+    assert run_cli("lanes", shop.queue).lines == [f"listed 0 of 0 lanes in queue {shop.queue}, with 0 jobs waiting"]
     result = run_cli("lanes", shop.queue, "acme")
     assert result.err == f"echomq: queue '{shop.queue}' has no lane 'acme'; nearest: none at all\n"
 
@@ -168,15 +168,15 @@ def test_lane_limit_set_in_code_can_be_overridden_lifted_and_restored(
 ) -> None:
     for text, value, source, cell, sentence in (
         (given, own, "operator", cells[0], f"is limited to {said[0]}"),
-        ("exempt", None, "operator", "exempt", f"is exempt from the code's {word}"),
-        ("none", coded, "code", cells[1], f"is limited to {said[1]} by the code"),
+        ("exempt", None, "operator", "exempt", f"is exempt from the {word} set in code"),
+        ("none", coded, "code", cells[1], f"is limited to {said[1]} (set in code)"),
     ):
         argv = ("lanes", shop.queue, "acme", f"--{word}", text)
         assert run_cli(*argv).out == f"lane acme of queue {shop.queue} {sentence}\n"
         for reply in (run_cli(*argv, "--json").json, run_cli("lanes", shop.queue, "--json").json["lanes"][0]):
             assert (reply[word], reply[f"{word}_from"]) == (value, source)
         heading, row, legend, _ = run_cli("lanes", shop.queue).lines
-        assert (cell in row.split(), legend[:15], len(heading) <= 80) == (True, "* from the code", True)
+        assert (cell in row.split(), legend[:14], len(heading) <= 80) == (True, "* set in code;", True)
 
 
 def test_rate_limited_or_paused_lane_shows_when_it_reopens(run_cli: Any, shop: Any, limited: Any) -> None:
@@ -196,7 +196,7 @@ def test_rate_limited_or_paused_lane_shows_when_it_reopens(run_cli: Any, shop: A
     text, left_ms = opens()
     assert (text.startswith("paused 2h"), left_ms) == (True, pytest.approx(9_000_000, abs=60_000))
     run_cli(*pause)
-    assert "is paused already, until --resume" in run_cli(*pause, "--for", "30s").out
+    assert "is already paused until you run --resume" in run_cli(*pause, "--for", "30s").out
     assert opens() == ("paused", None)
     run_cli("lanes", shop.queue, "acme", "--resume")
     assert opens()[0].startswith("in ")

@@ -14,14 +14,14 @@ def test_pause_sets_and_resume_clears_the_paused_flag(run_cli: Any, shop: Any) -
     shop.put()
     assert run_cli("pause", shop.queue, "--json").json == {"queue": shop.queue, "outcome": "paused"}
     assert shop.meta() == {"paused": "1"}
-    assert run_cli("resume", shop.queue).out == f"queue {shop.queue} is resumed\n"
+    assert run_cli("resume", shop.queue).out == f"queue {shop.queue} was resumed\n"
     assert shop.meta() == {}
 
 
 def test_pausing_an_unknown_queue_requires_the_new_flag(run_cli: Any, shop: Any) -> None:
     result = run_cli("pause", shop.queue)
     assert result.code == 2
-    assert "nor any other" in result.err
+    assert "this server has no queues" in result.err
     assert run_cli("pause", shop.queue, "--new").code == 0
     assert shop.meta() == {"paused": "1"}
 
@@ -61,7 +61,7 @@ def test_obliterate_needs_a_paused_and_idle_queue(run_cli: Any, shop: Any) -> No
     shop.hold()
     result = run_cli("obliterate", shop.queue, "--yes")
     assert result.code == 1
-    assert f"is not paused: echomq pause {shop.queue}" in result.err
+    assert f"is not paused: run echomq pause {shop.queue}" in result.err
     run_cli("pause", shop.queue)
     result = run_cli("obliterate", shop.queue, "--yes")
     assert result.code == 1

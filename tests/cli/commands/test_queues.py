@@ -243,5 +243,5 @@ def test_undelivered_parent_notices_are_counted_in_text_and_json_output(run_cli:
     child = flows.Node(shop.queue, mint(), b"c")
     shop.run(flows.add(flows.Node(f"{shop.queue}-parent", mint(), b"p", children=(child,))))
     shop.run(jobs.complete_many(shop.queue, [jobs.Finished(child.id, shop.run(jobs.claim(shop.queue)).token, b"")]))
-    assert "1 parent notice to deliver" in run_cli("queues").out
+    assert "1 notice to deliver to parent jobs" in run_cli("queues").out
     assert by_name(run_cli("queues", "--json").json)[shop.queue]["outbox"] == 1

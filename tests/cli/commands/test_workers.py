@@ -175,7 +175,7 @@ def test_unrecovered_expired_lease_makes_health_exit_4(run_cli: Any, shop: Any) 
     shop.raw.execute("ZADD", shop.keys.active, shop.raw.now_ms() - 90_000, job_id)
     result = run_cli("health")
     assert result.code == 4
-    assert "1 active job whose lease lapsed 1m 30s" in result.lines[0]
+    assert "1 active job whose lease expired 1m 30s" in result.lines[0]
 
 
 def test_paused_queue_with_overdue_jobs_is_healthy(run_cli: Any, shop: Any) -> None:

@@ -122,7 +122,7 @@ def test_files_changed_or_removed_after_listing_are_reported_without_failing(fil
     assert [Path(text.partition(":")[0]).name for text in answer.vanished] == ["10", "11", "12", "14"]
     assert [Path(text).name for text in answer.changed] == ["15"]
     assert (answer.hashed, answer.hashed_once) == (26, 26)
-    assert any("gone before it was hashed" in line for line in answer.lines())
+    assert any("removed before hashing" in line for line in answer.lines())
 
 
 def test_a_file_that_cannot_be_read_is_reported_with_the_reason() -> None:

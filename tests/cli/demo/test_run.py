@@ -162,7 +162,7 @@ def test_demo_prints_plain_lines_without_a_terminal(files: Path) -> None:
     assert "\x1b" not in done.stdout
     assert "\r" not in done.stdout
     lines = done.stdout.splitlines()
-    assert lines[0].startswith("60 files below ")
+    assert lines[0].startswith("60 files under ")
     assert any("pending" in line and "jobs/s" in line for line in lines)
     assert lines[-1].startswith("ok: every file was hashed exactly once")
 
@@ -206,7 +206,7 @@ def test_demo_succeeds_on_an_empty_folder(run_cli: Any, tmp_path: Path) -> None:
         ("missing", "there is no folder"),
         ("file", "is not a folder"),
         ("file/below", "is not a folder"),
-        ("", "names no folder"),
+        ("", "FOLDER must not be empty"),
     ],
 )
 def test_path_that_is_not_a_folder_exits_2_before_the_server_starts(

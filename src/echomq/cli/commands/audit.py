@@ -12,7 +12,7 @@ from echomq.identity.text import counted
 
 def audit(
     queue: Queue,
-    mend: Annotated[bool, typer.Option("--mend", help="Repair the lane counts.")] = False,
+    mend: Annotated[bool, typer.Option("--mend", help="Repair lane counts that are wrong.")] = False,
     url: Url = None,
     fence: Fence = None,
     wire: WireText = None,
@@ -44,5 +44,7 @@ def audit(
         for breach in found:
             output.line(f"{breach.subject}: {breach.what}")
         text = counted(len(found), "problem") if found else "no problems"
-        output.line(f"queue {queue}: {text}" + (f", {len(remaining):,} left after mending" if mend and found else ""))
+        output.line(
+            f"queue {queue}: {text}" + (f", {len(remaining):,} left after the repair" if mend and found else "")
+        )
     raise typer.Exit(1 if remaining else 0)

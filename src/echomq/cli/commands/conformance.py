@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from echomq.conformance import ScenarioResult
 
-_DETAIL_LABELS: Final = {"FAIL": "Seen instead", "skip": "Skipped"}
+_DETAIL_LABELS: Final = {"FAIL": "Failure", "skip": "Skipped"}
 
 
 def conformance(
@@ -24,18 +24,22 @@ def conformance(
         str | None,
         typer.Argument(
             metavar="URL",
-            help="The server. Default: the app's, else $ECHOMQ_URL, else the embedded one.",
+            help="The server to check. Default: the app's server, then $ECHOMQ_URL, then the embedded server.",
             show_default=False,
         ),
     ] = None,
     wire: WireText = None,
     only: Annotated[
-        list[str] | None, typer.Option(help="Run only this scenario; may be repeated.", metavar="NAME")
+        list[str] | None, typer.Option(help="Run only this scenario. May be repeated.", metavar="NAME")
     ] = None,
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
     fence: Annotated[
         str | None,
-        typer.Option(metavar="TEXT", help="The version string of a server that is shared with another client."),
+        typer.Option(
+            metavar="TEXT",
+            help="The version string stored on the server, if you share it with another implementation of the "
+            "protocol.",
+        ),
     ] = None,
 ) -> None:
     """Check that a server follows the protocol.

@@ -29,15 +29,17 @@ _PROGRESS_S: Final = 2.0
 def copy(
     queues: Annotated[
         list[str] | None,
-        typer.Argument(metavar="[QUEUE]...", help="The queues. Default: all.", show_default=False, callback=queue_name),
+        typer.Argument(
+            metavar="[QUEUE]...", help="The queues to copy. Default: all.", show_default=False, callback=queue_name
+        ),
     ] = None,
-    to: Annotated[str | None, typer.Option(metavar="URL", help="The destination server.")] = None,
+    to: Annotated[str | None, typer.Option(metavar="URL", help="The server to copy to.")] = None,
     to_home: Annotated[
-        Path | None, typer.Option(metavar="FOLDER", help="Copy to the embedded server in this folder instead.")
+        Path | None, typer.Option(metavar="FOLDER", help="Copy to the embedded server in this folder, instead of --to.")
     ] = None,
     from_home: Annotated[
         Path | None,
-        typer.Option(metavar="FOLDER", help="Copy from the embedded server in this folder, not from --url."),
+        typer.Option(metavar="FOLDER", help="Copy from the embedded server in this folder, instead of --url."),
     ] = None,
     restart: Annotated[
         bool, typer.Option("--restart", help="First delete the queues that a failed copy left at the destination.")
@@ -48,12 +50,12 @@ def copy(
 ) -> None:
     """Copy queues to another server.
 
-    Copies jobs, schedules, results and settings with their expiries, audits the copy, and compares both sides. The
-    source, which --url or --app names, is only read. Stop all senders and workers first. The destination must not have
-    any of the queues yet.
+    Copies jobs, schedules, results and settings with their expiry times, audits the copy, and compares it with the
+    source. Choose the source with --url or --app; it is not modified. Stop all senders and workers first. The
+    destination must not have any of the queues yet.
 
-    Exit codes: 0 success; 1 refused, a side has changed, or server unreachable; 2 invalid arguments or no such queue;
-    3 copied, but the audit found problems.
+    Exit codes: 0 success; 1 copy refused, data changed during the copy, or server unreachable; 2 invalid arguments or
+    no such queue; 3 copied, but the audit found problems.
 
     \b
     Examples:
@@ -68,7 +70,7 @@ def copy(
     from echomq.wire.server_choice import embedded_source
 
     if not chosen_action({"--to": to or None, "--to-home": to_home}):
-        raise InvalidInputError("the destination is missing: give --to URL, or --to-home FOLDER for an embedded server")
+        raise InvalidInputError("the destination is missing: pass --to URL, or --to-home FOLDER for an embedded server")
     output.prepare()
     origin, fence = _source_and_fence(from_home, url, fence)
     with (
@@ -78,12 +80,16 @@ def copy(
         ) as destination,
     ):
         transfer = QueueCopy(source, destination, queues or (), chosen_app.scope()[0], _Progress().show)
-        transfer.check(restart=restart)
+        transfer.check(restart=restart, to_folder=not to)
         if queues:
             left_out = cut(", ".join(transfer.left_out)) or "none"
-            output.warn(f"flows that reach into other queues need those queues too; left out: {left_out}")
+            output.warn(
+                f"a flow that spans several queues needs all of them to be copied; queues not being copied: {left_out}"
+            )
         if (gap_ms := abs(source.run(clock()) - destination.run(clock()))) > _MAX_CLOCK_GAP_MS:
-            output.warn(f"the servers' clocks differ by {format_duration(gap_ms)}, which shifts due times and expiries")
+            output.warn(
+                f"the servers' clocks differ by {format_duration(gap_ms)}, which will shift due times and expiry times"
+            )
         findings = _run_or_advise(transfer)
     breaches = [breach for found in findings.values() for breach in found]
     for queue, found in findings.items():

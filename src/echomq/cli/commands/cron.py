@@ -14,7 +14,7 @@ from echomq.identity.errors import InvalidInputError
 
 
 def cron(
-    lines: Annotated[list[str], typer.Argument(metavar="LINE", help="A cron line or RRULE, in quotes.")],
+    lines: Annotated[list[str], typer.Argument(metavar="LINE", help="A cron expression or RRULE, in quotes.")],
     tz: Zone = None,
     count: Next = None,
     start: Start = None,
@@ -22,12 +22,12 @@ def cron(
     exclude: Exclude = None,
     json: Json = False,
 ) -> None:
-    """Show a cron line in words, and its next runs.
+    """Explain a cron expression and show its next runs.
 
-    It needs no server and registers nothing. Several lines make one schedule. The zone is --tz, else the app's,
-    else UTC.
+    Needs no server and registers nothing. Several expressions are combined into one schedule. Without --tz, it uses the
+    app's time zone, or UTC.
 
-    Exit codes: 0 success; 1 the output could not be written; 2 invalid line or arguments.
+    Exit codes: 0 success; 1 the output could not be written; 2 invalid expression or arguments.
 
     \b
     Examples:
@@ -40,7 +40,9 @@ def cron(
     from echomq.cli.schedule_report import run_fields, runs_json
 
     if len(lines) >= 5 and not any(mark in lines[0] for mark in " @="):
-        raise InvalidInputError(f'the line arrived as {len(lines)} words: quote it, as in echomq cron "0 9 * * *"')
+        raise InvalidInputError(
+            f'the cron expression was split into {len(lines)} arguments: quote it, as in echomq cron "0 9 * * *"'
+        )
     zone = zone_of(lines, tz, chosen_app.zone())
     now = datetime.now(UTC).astimezone(zone)
     schedule = Cron(

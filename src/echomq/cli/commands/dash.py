@@ -26,24 +26,27 @@ _ENCODINGS: Final = (
 def dash(
     target: Annotated[
         str | None,
-        typer.Argument(metavar="[APP]", help="The app, as in tasks:mq, for its server, prefix and backoffs."),
+        typer.Argument(
+            metavar="[APP]", help="The app whose server, queue prefix and backoff settings to use, such as tasks:mq."
+        ),
     ] = None,
     port: Port = 8377,
     host: Host = "127.0.0.1",
     password_file: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Ask visitors for the password in this file.")
+        Path | None, typer.Option(metavar="FILE", help="Require the password that is stored in this file.")
     ] = None,
-    read_only: Annotated[bool, typer.Option("--read-only", help="Refuse every change.")] = False,
-    open_browser: Annotated[bool, typer.Option("--open", help="Open it in your browser.")] = False,
+    read_only: Annotated[bool, typer.Option("--read-only", help="Disable all actions that change data.")] = False,
+    open_browser: Annotated[bool, typer.Option("--open", help="Open the dashboard in your browser.")] = False,
     url: AppUrl = None,
     fence: Fence = None,
 ) -> None:
     """Serve the web dashboard.
 
-    Without --password-file it serves this machine only. It speaks plain HTTP, so put a TLS proxy or an SSH tunnel
-    between it and other machines. Changes are logged on stderr.
+    Without --password-file, only this machine can connect. The dashboard uses plain HTTP, so use a TLS proxy or an SSH
+    tunnel to reach it from other machines. Changes are logged on stderr.
 
-    Exit codes: 0 stopped by Ctrl-C or SIGTERM; 1 no server at the start, or cannot listen; 2 invalid arguments.
+    Exit codes: 0 stopped by Ctrl-C or SIGTERM; 1 server unreachable at startup, or could not listen on the port; 2
+    invalid arguments.
 
     \b
     Examples:
@@ -60,7 +63,8 @@ def dash(
 
     if password_file is None and not is_loopback(host):
         raise InvalidInputError(
-            f"--host {host!r:.200} would let other machines in: add --password-file FILE, or leave out --host"
+            f"--host {host!r:.200} would let other machines connect without a password: add --password-file FILE, or "
+            "omit --host"
         )
     password = None if password_file is None else _password(password_file)
     target = chosen_app.target(target)
@@ -86,16 +90,16 @@ def _password(file: Path) -> bytes:
         with file.open("rb") as stream:
             data = stream.read(_MAX_FILE_BYTES + 1)
     except OSError as error:
-        raise InvalidInputError(f"{label} cannot be read: {error.strerror}") from None
+        raise InvalidInputError(f"could not read {label}: {error.strerror}") from None
     if len(data) > _MAX_FILE_BYTES:
-        raise InvalidInputError(f"{label} has more than {_MAX_FILE_BYTES:,} bytes: write one line, the password")
+        raise InvalidInputError(f"{label} is larger than {_MAX_FILE_BYTES:,} bytes: it must contain only the password")
     try:
         text = data.decode(next((name for marks, name in _ENCODINGS if data.startswith(marks)), "utf-8-sig"))
     except UnicodeDecodeError:
         text = None
     if text is None or "\0" in text:
-        raise InvalidInputError(f"{label} is not text in UTF-8, or in UTF-16 with a byte order mark: save it as UTF-8")
+        raise InvalidInputError(f"{label} must be UTF-8 text, or UTF-16 with a byte order mark: save it as UTF-8")
     lines = text.encode().strip().splitlines()
     if len(lines) != 1:
-        raise InvalidInputError(f"{label} has {len(lines)} lines: write one, the password")
+        raise InvalidInputError(f"{label} has {len(lines)} lines: it must contain only the password, on one line")
     return lines[0]

@@ -18,7 +18,11 @@ INTERRUPTED = 130
 def demo(
     folder: Annotated[
         str | None,
-        typer.Argument(metavar="FOLDER", help="Default: the standard library of this Python.", show_default=False),
+        typer.Argument(
+            metavar="FOLDER",
+            help="The folder whose files to hash. Default: Python's standard library.",
+            show_default=False,
+        ),
     ] = None,
     json: Annotated[bool, typer.Option("--json", help="Print only the totals, as JSON.")] = False,
 ) -> None:
@@ -53,7 +57,7 @@ def demo(
         )
         if not json:
             print(
-                f"{len(listing.files):,} files below {printable_path(listing.root)}; "
+                f"{len(listing.files):,} files under {printable_path(listing.root)}; "
                 f"server in {printable_path(str(home))}",
                 flush=True,
             )
@@ -75,7 +79,7 @@ def _list_user_folder(folder: str, server_folders: list[str]) -> Listing:
     from echomq.cli.demo.files import list_files, printable_path
 
     if not folder:
-        raise InvalidInputError("an empty text names no folder")
+        raise InvalidInputError("FOLDER must not be empty")
     try:
         return list_files(folder, own=server_folders)
     except FileNotFoundError:
@@ -83,4 +87,4 @@ def _list_user_folder(folder: str, server_folders: list[str]) -> Listing:
     except NotADirectoryError:
         raise InvalidInputError(f"{printable_path(folder)} is not a folder") from None
     except OSError as error:
-        raise InvalidInputError(f"the folder {printable_path(folder)} cannot be listed: {error.strerror}") from None
+        raise InvalidInputError(f"could not list the folder {printable_path(folder)}: {error.strerror}") from None

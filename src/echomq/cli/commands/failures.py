@@ -21,15 +21,25 @@ def failures(
     queue: AnyQueue = None,
     since: Annotated[
         str | None,
-        typer.Option("--since", metavar="TIME", help="From when deaths count: 12h, 22:00, yesterday. Default: 1h."),
+        typer.Option(
+            "--since",
+            metavar="TIME",
+            help="Count the jobs that died since this time, such as 12h, 22:00 or yesterday. Default: 1h.",
+        ),
     ] = None,
     until: Until = None,
     tz: Zone = None,
     limit: Annotated[
-        int, typer.Option("--most", "--limit", "-n", metavar="N", parser=integer(1), help="How many to list.")
+        int,
+        typer.Option(
+            "--most", "--limit", "-n", metavar="N", parser=integer(1), help="List at most N groups of failures."
+        ),
     ] = 50,
     scan: Annotated[
-        int, typer.Option("--scan", metavar="N", parser=integer(1), help="Look at N dead and N other jobs a queue.")
+        int,
+        typer.Option(
+            "--scan", metavar="N", parser=integer(1), help="Examine at most N dead jobs and N other jobs per queue."
+        ),
     ] = 10_000,
     url: Url = None,
     fence: Fence = None,
@@ -38,9 +48,9 @@ def failures(
 ) -> None:
     """Group failed jobs by name and error.
 
-    Counts the jobs that died recently and those that are being retried, the most frequent error first. Errors
-    that differ only in ids and numbers are one group, with a star in their place. Cancelled jobs are left out.
-    For the whole error, pass the example's id to echomq job.
+    Counts the jobs that died recently and those that are being retried, the most frequent error first. Errors that
+    differ only in ids and numbers are grouped together, with * in place of those values. Cancelled jobs are not
+    counted. To see a full error, pass the id in the EXAMPLE column to echomq job.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
 
@@ -61,7 +71,10 @@ def failures(
         found, unfinished = conn.run(reading.failures(queues, times, scan))
         now_ms = conn.run(discovery.clock())
     since_ms = now_ms - (times.since.at(now_ms) if times.since else 0)
-    warnings = [f"queue {name} has more than {scan:,} jobs to look at: raise --scan" for name in unfinished]
+    warnings = [
+        f"queue {name} has more than {scan:,} jobs to examine, so the counts are incomplete: increase --scan"
+        for name in unfinished
+    ]
     shown = found[:limit]
     if json:
         groups = [values.as_json(failure) for failure in shown]
@@ -73,9 +86,9 @@ def failures(
     when = f"in the last {format_duration(since_ms)}" if recently else times
     dead, retrying = sum(failure.dead for failure in found), sum(failure.retrying for failure in found)
     output.line(
-        f"{len(shown):,} listed, of {counted(len(found), 'error')}; "
+        f"listed {len(shown):,} of {counted(len(found), 'error')}; "
         f"{counted(dead, 'job')} died {when}, {retrying:,} being retried"
-        + (", among the jobs looked at" if unfinished else "")
+        + (", among the jobs examined" if unfinished else "")
     )
     for warning in warnings:
         output.warn(warning)

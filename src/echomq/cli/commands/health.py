@@ -32,18 +32,29 @@ _FULL_ADVICE: Final = "echomq memory shows whether results, dead jobs or waiting
 
 def health(
     queues: Annotated[
-        list[str] | None, typer.Argument(metavar="QUEUE", help="Default: all.", show_default=False, callback=queue_name)
+        list[str] | None,
+        typer.Argument(
+            metavar="QUEUE", help="The queues to check. Default: all.", show_default=False, callback=queue_name
+        ),
     ] = None,
     late: Annotated[
-        float, typer.Option("--late", metavar="SECONDS", parser=seconds(0), help="How long something may be overdue.")
+        float,
+        typer.Option(
+            "--late", metavar="SECONDS", parser=seconds(0), help="How long work may be overdue before the check fails."
+        ),
     ] = 60,
     silence: Annotated[
         float,
         typer.Option(
-            "--silence", metavar="SECONDS", parser=seconds(0.001), help="How long a live worker may be silent."
+            "--silence",
+            metavar="SECONDS",
+            parser=seconds(0.001),
+            help="How long a worker still counts as live after its last heartbeat.",
         ),
     ] = 15,
-    here: Annotated[bool, typer.Option("--here", help="Check the workers of this machine, not the queues.")] = False,
+    here: Annotated[
+        bool, typer.Option("--here", help="Check the workers on this machine instead of the queues.")
+    ] = False,
     url: Url = None,
     fence: Fence = None,
     wire: WireText = None,
@@ -51,23 +62,24 @@ def health(
 ) -> None:
     """Check that queues are being served.
 
-    Prints one line per queue, including any blocked jobs and the reason, and sets an exit code for monitoring.
-    Scheduled jobs, schedules and lapsed leases can be overdue. A paused queue counts as healthy. So does one
-    whose jobs fail and are retried, but its line counts them and names the one that failed most often.
+    Prints one line per queue, including any blocked jobs and the reason, and sets an exit code for monitoring. Overdue
+    work means scheduled jobs and schedules that are past their time, and expired leases that have not been recovered. A
+    paused queue counts as healthy. So does a queue with retrying jobs, but its line shows how many there are and which
+    has failed most often.
 
-    With --here, 3 means that this machine has no live worker or one that hangs, and 4 that one is idle although a job
-    has waited for longer than --late, or that timed-out threads hold all its slots.
+    With --here, exit code 3 means that this machine has no live worker, or that a worker is hanging. Exit code 4 means
+    that a worker is idle although a job has waited longer than --late, or that timed-out threads hold all its slots.
 
     \b
     Exit codes:
       0  healthy
       1  the server cannot be reached, or a queue cannot be read
       2  invalid arguments or no such queue
-      3  jobs wait and no live worker serves their queue, or timed-out
-         threads hold every slot of its workers
-      4  something has been overdue for longer than --late, or a lease lapsed
-         5 seconds ago
-      5  the server is too full (maxmemory) to take a job
+      3  jobs are waiting and no live worker serves their queue, or
+         timed-out threads hold every slot of its workers
+      4  work has been overdue for longer than --late, or a lease expired
+         over 5 seconds ago and has not been recovered
+      5  the server is too full (maxmemory) to accept new jobs
       6  with --here: a job process has not loaded the app or a dependency
     If several apply, the lowest nonzero code is used.
 
@@ -154,13 +166,16 @@ def _report_workers(workers: list[LocalWorker], *, json: bool) -> int:
 
 def _worker_verdict(worker: LocalWorker) -> tuple[int, str]:
     if not worker.alive:
-        return UNSERVED, f"its process exists but has been silent for {worker.info.silent.total_seconds():.0f}s"
+        return (
+            UNSERVED,
+            f"the process is running but has sent no heartbeat for {worker.info.silent.total_seconds():.0f}s",
+        )
     if worker.info.stuck:
-        return LATE, "every slot is held by a thread that has timed out and still runs"
+        return LATE, "every slot is held by a thread that timed out but is still running"
     if worker.info.load_problem is not None:
         return NOT_LOADED, worker.info.load_problem
     if worker.neglects is not None:
-        return LATE, f"it is idle and does not claim the jobs that wait in {worker.neglects}"
+        return LATE, f"the worker is idle but is not claiming the jobs waiting in queue {worker.neglects}"
     return HEALTHY, counted(worker.info.in_hand or 0, "active job")
 
 
@@ -198,7 +213,7 @@ def _how_served(note: QueueOverview, problem: QueueProblem | None) -> str:
         return f"paused; {waiting} waiting{oldest}{lapsed}, {workers}"
     match problem:
         case QueueProblem.NO_WORKER:
-            due = f"{waiting} waiting{oldest}{lapsed}" if note.servable else lapsed[2:] or "something is due"
+            due = f"{waiting} waiting{oldest}{lapsed}" if note.servable else lapsed[2:] or "scheduled work is due"
             return f"no live worker serves it and {due}"
         case QueueProblem.WORKERS_STUCK:
             return f"{WORKERS_STUCK}; {waiting} waiting{oldest}{lapsed}, {workers}"

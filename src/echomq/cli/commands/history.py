@@ -19,9 +19,13 @@ _OPTIONAL_COLUMNS: Final = (">per min", ">max wait", ">max run")
 
 def history(
     queue: AnyQueue = None,
-    name: Annotated[str | None, typer.Option("--name", metavar="NAME", help="Show this job name over time.")] = None,
-    period: Annotated[str, typer.Option("--period", metavar="PERIOD", help="hour, day or month.")] = "hour",
-    total: Annotated[bool, typer.Option("--total", help="Show the sum of all names over time.")] = False,
+    name: Annotated[
+        str | None, typer.Option("--name", metavar="NAME", help="Show the history of the job with this name.")
+    ] = None,
+    period: Annotated[
+        str, typer.Option("--period", metavar="PERIOD", help="The period to show: the last hour, day or month.")
+    ] = "hour",
+    total: Annotated[bool, typer.Option("--total", help="Show the combined history of all job names.")] = False,
     url: Url = None,
     fence: Fence = None,
     wire: WireText = None,
@@ -29,8 +33,8 @@ def history(
 ) -> None:
     """Show rates, waiting times and run times.
 
-    One line for each queue and job name; with --name or --total, one for each minute, hour or day with a run. WAIT and
-    RUN are means, and FAILED counts attempts.
+    Prints one line per queue and job name. With --name or --total, prints one line for each minute, hour or day in
+    which a job ran. WAIT and RUN are averages, and FAILED counts failed attempts.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
 

@@ -36,53 +36,76 @@ if TYPE_CHECKING:
 _ACTION_TEXTS: Final = {
     "--retry": (
         "retried",
-        "waits in queue {queue} again, with its failures reset",
+        "is back in queue {queue}, with its failure count reset",
         "{state}: only a dead job can be retried",
     ),
     "--now": (
         "promoted",
-        "of queue {queue} is due now: the next free worker takes it",
-        "{state}: only a scheduled job can be made to run now",
+        "of queue {queue} is due now: the next free worker will run it",
+        "{state}: only a scheduled job can be run early",
     ),
     "--remove": (
         "removed",
-        "is removed from queue {queue}",
-        "running on a worker: --cancel asks it to stop, then it can be removed",
+        "was removed from queue {queue}",
+        "running on a worker: ask it to stop with --cancel, then remove it",
     ),
 }
 """For each action: its outcome in JSON, the success message, and the explanation if the job's state prevents it."""
 
 
 def job(
-    job_id: Annotated[str, typer.Argument(metavar="ID", help="The job's id, or its own id.", show_default=False)],
+    job_id: Annotated[
+        str, typer.Argument(metavar="ID", help="The job's id, or the own_id that it was sent with.", show_default=False)
+    ],
     queue: Annotated[
         str | None,
-        typer.Option("--queue", "-q", metavar="QUEUE", help="Its queue. Default: search all.", callback=queue_name),
+        typer.Option(
+            "--queue", "-q", metavar="QUEUE", help="The job's queue. Default: search all queues.", callback=queue_name
+        ),
     ] = None,
-    retry: Annotated[bool, typer.Option("--retry", help="Retry a dead job, and the dead jobs of its flow.")] = False,
+    retry: Annotated[
+        bool, typer.Option("--retry", help="Retry a dead job, along with the dead jobs in its flow.")
+    ] = False,
     promote: Annotated[bool, typer.Option("--now", "--promote", help="Run a scheduled job now.")] = False,
     at: Annotated[
-        str | None, typer.Option("--at", metavar="TIME", help="Move a delayed or retrying job to this time.")
+        str | None, typer.Option("--at", metavar="TIME", help="Reschedule a delayed or retrying job for this time.")
     ] = None,
     after: Annotated[
         float | None,
-        typer.Option("--after", "--in", metavar="SPAN", parser=seconds(0), help="Move it to this long from now."),
+        typer.Option(
+            "--after",
+            "--in",
+            metavar="DURATION",
+            parser=seconds(0),
+            help="Reschedule a delayed or retrying job to run after this delay.",
+        ),
     ] = None,
     tz: Annotated[
-        str | None, typer.Option("--tz", metavar="ZONE", help="The zone of --at. Default: the app's, else UTC.")
+        str | None,
+        typer.Option("--tz", metavar="ZONE", help="The time zone for --at. Default: the app's time zone, or UTC."),
     ] = None,
     remove: Annotated[
         bool,
-        typer.Option("--remove", help="Delete the job; refused once a worker has been running it for 0.35 s."),
+        typer.Option(
+            "--remove", help="Delete the job. Fails if a worker has been running it for more than 0.35 seconds."
+        ),
     ] = False,
     send_again: Annotated[
-        bool, typer.Option("--send-again", help="Send a copy of a completed job that has keep_info.")
+        bool,
+        typer.Option("--send-again", help="Send a copy of a completed job. The job must have the keep_info option."),
     ] = False,
-    cancel: Annotated[bool, typer.Option("--cancel", help="Make the job dead, or ask its worker to stop.")] = False,
-    reason: Annotated[str | None, typer.Option("--reason", metavar="TEXT", help="With --cancel: why.")] = None,
-    payload: Annotated[bool, typer.Option("--payload", help="Show payload and results (may be private).")] = False,
+    cancel: Annotated[
+        bool, typer.Option("--cancel", help="Cancel the job: mark it as dead or, if it is running, ask it to stop.")
+    ] = False,
+    reason: Annotated[
+        str | None, typer.Option("--reason", metavar="TEXT", help="The reason to record with --cancel.")
+    ] = None,
+    payload: Annotated[
+        bool, typer.Option("--payload", help="Show the payload and results, which may contain private data.")
+    ] = False,
     logs: Annotated[
-        int, typer.Option("--logs", metavar="N", parser=integer(1, 10_000), help="How many log lines.")
+        int,
+        typer.Option("--logs", metavar="N", parser=integer(1, 10_000), help="Show the last N lines of the job's log."),
     ] = 20,
     url: Url = None,
     fence: Fence = None,
@@ -91,10 +114,11 @@ def job(
 ) -> None:
     """Show a job, or act on it.
 
-    Shows the job's state, timeline, log and flow. --cancel makes a waiting job dead at once. An active job gets a
-    cancel request, and stops when its code checks `cancelled` on the job context.
+    Shows the job's state, timeline, log and flow. --cancel marks a waiting job as dead immediately. An active job gets
+    a cancel request, and stops when its code checks `cancelled` on the job context.
 
-    --at and --after take a TIME and a SPAN as `echomq send` does. A later time postpones the job's expiry by as much.
+    --at and --after accept the same formats as in `echomq send`. Moving a job to a later time postpones its expiry by
+    the same amount.
 
     Exit codes: 0 success; 1 the job is in the wrong state, or server unreachable; 2 invalid arguments or no such job.
 
@@ -120,11 +144,13 @@ def job(
     flags = {"--retry": retry, "--now": promote, "--remove": remove, "--cancel": cancel, "--send-again": send_again}
     action = chosen_action({**flags, "--at": at, "--after": after})
     if tz is not None and action not in ("--at", "--after"):
-        raise InvalidInputError("--tz is the zone of a job's new time: give --at or --after, too")
+        raise InvalidInputError("--tz can be used only with --at or --after")
     if reason is not None and action != "--cancel":
-        raise InvalidInputError("--reason says why a job is cancelled: give --cancel, too")
+        raise InvalidInputError("--reason can be used only with --cancel")
     if not (0 < len(job_id) <= MAX_OWN_ID and is_printable(job_id)):
-        raise InvalidInputError(f"{job_id!r:.200} is neither a job's id nor an own id, which is short printable text")
+        raise InvalidInputError(
+            f"ID must be a job id or an own id (1 to {MAX_OWN_ID} printable characters), not {job_id!r:.200}"
+        )
     with connected(url, fence, wire, mints=send_again) as conn:
         where, job_id = locate(conn, job_id, queue)
         if send_again:
@@ -136,7 +162,7 @@ def job(
                 "outcome": "sent",
                 "copy": copy,
             }
-            report(about, f"job {job_id} of queue {where} is sent again as {copy}", json=json)
+            report(about, f"job {job_id} of queue {where} was sent again as {copy}", json=json)
             return
         if action in ("--at", "--after"):
             _reschedule(conn, where, job_id, at=at, after=after, tz=tz, json=json)
@@ -171,7 +197,7 @@ def locate(conn: Connector, text: str, queue: str | None) -> tuple[str, str]:
         queues = known_queues(conn, ()) if queue is None else (known_queue(conn, queue),)
         if found := conn.run(own_ids.find(text, queues, "--queue")):
             return found
-        raise IdError(f"{error}; nor is it the own id of a job here") from None
+        raise IdError(f"{error}; no job has it as its own id either") from None
     return _find_queue(conn, text) if queue is None else known_queue(conn, queue), text
 
 
@@ -183,9 +209,11 @@ def _find_queue(conn: Connector, job_id: str) -> str:
     found = conn.run(queue_names.queues_with(job_id, queues))
     if not found:
         asked = counted(len(queues), "queue")
-        raise InvalidInputError(f"job {job_id} is in none of {asked} here: it completed, was removed, or never existed")
+        raise InvalidInputError(
+            f"job {job_id} was not found in the {asked} searched: it completed, was removed, or never existed"
+        )
     if len(found) > 1:
-        raise InvalidInputError(f"job {job_id} is in the queues {', '.join(found)}: choose one with --queue")
+        raise InvalidInputError(f"job {job_id} exists in several queues ({', '.join(found)}): choose one with --queue")
     return found[0]
 
 
@@ -211,8 +239,8 @@ def _act(conn: Connector, queue: str, job_id: str, flag: str) -> tuple[dict[str,
         raise NotNowError(f"job {job_id} of queue {queue} is {refusal.format(state=state.value)}")
     if flag == "--retry" and state is State.AWAITING_CHILDREN:
         left = "its child is" if seen.outstanding == 1 else f"its {seen.outstanding or 0:,} children are"
-        outcome, sentence = "held", f"of queue {{queue}} waits again until {left} done, with its failures reset"
-    more = f"; that took along {counted(along, 'more dead job')} of its flow" if along else ""
+        outcome, sentence = "held", f"of queue {{queue}} will wait until {left} done, with its failure count reset"
+    more = f"; also retried {counted(along, 'other dead job')} in its flow" if along else ""
     about: dict[str, object] = {"outcome": outcome, "taken_along": along} if flag == "--retry" else {"outcome": outcome}
     return about, f"job {job_id} {sentence.format(queue=queue)}{more}"
 
@@ -239,7 +267,7 @@ def _reschedule(
         json=json,
     )
     if asked is not None and asked < now:
-        output.warn(f"it runs at once: --at was {run_text(asked, zone, now)}")
+        output.warn(f"the job is due immediately, because --at is in the past: {run_text(asked, zone, now)}")
 
 
 def _why_not_rescheduled(conn: Connector, queue: str, job_id: str) -> Exception:
@@ -251,7 +279,11 @@ def _why_not_rescheduled(conn: Connector, queue: str, job_id: str) -> Exception:
         return _not_found(queue, job_id)
     status = f"is {found.state.value}"
     if found.state is State.SCHEDULED:
-        status = f"follows job {found.behind}, which has the same key" if found.behind else "sleeps or waits"
+        status = (
+            f"is waiting for job {found.behind}, which has the same deduplication key"
+            if found.behind
+            else "is suspended in a sleep, receive or gather"
+        )
     return NotNowError(f"job {job_id} of queue {queue} {status}: only a delayed or retrying job can be rescheduled")
 
 
@@ -273,7 +305,7 @@ def _cancel(conn: Connector, queue: str, job_id: str, reason: str | None) -> tup
     if outcome is Cancellation.GONE:
         raise _not_found(queue, job_id)
     if outcome is Cancellation.REQUESTED:
-        return {"outcome": "requested"}, f"job {job_id} of queue {queue} is active: its worker is told to stop"
+        return {"outcome": "requested"}, f"job {job_id} of queue {queue} is active: asked its worker to stop it"
     return {"outcome": "dead"}, f"job {job_id} of queue {queue} is dead"
 
 

@@ -46,14 +46,23 @@ COMPLETED_HEADINGS: Final = ("id", "name", "completed", ">took", "worker", "lane
 
 _DEFAULT_LIMIT: Final = 50
 
-_Name: TypeAlias = Annotated[str | None, typer.Option("--name", metavar="NAME", help="Only jobs of this full name.")]
+_Name: TypeAlias = Annotated[
+    str | None, typer.Option("--name", metavar="NAME", help="Select only jobs with this full name, such as tasks.send.")
+]
 _Limit: TypeAlias = Annotated[
     int | None,
     typer.Option(
-        "--most", "--limit", "-n", metavar="N", parser=integer(1), help="At most N jobs. Listings default to 50."
+        "--most",
+        "--limit",
+        "-n",
+        metavar="N",
+        parser=integer(1),
+        help="List or act on at most N jobs. By default, a listing shows 50.",
     ),
 ]
-_Payload: TypeAlias = Annotated[bool, typer.Option("--payload", help="Show the payloads, which may hold private data.")]
+_Payload: TypeAlias = Annotated[
+    bool, typer.Option("--payload", help="Show the payloads, which may contain private data.")
+]
 
 _ACTIONS: Final[dict[str, Action]] = {
     "--retry": "retry",
@@ -64,7 +73,7 @@ _ACTIONS: Final[dict[str, Action]] = {
 }
 _ACTION_TEXTS: Final = {
     "retry": ("Retry {}?", "retried", "retried"),
-    "promote": ("Run {} now?", "promoted", "made due now"),
+    "promote": ("Run {} now?", "promoted", "moved up to run now"),
     "cancel": ("Cancel {}?", "cancelled", "cancelled"),
     "remove": ("Permanently delete {}?", "removed", "removed"),
     "resend": ("Send {} again?", "sent_again", "sent again"),
@@ -80,44 +89,65 @@ def jobs(
             "--state",
             "-s",
             metavar="STATE",
-            help="active, pending, lane, scheduled, dead, awaiting_children, retrying or completed; may be repeated.",
+            help="Select only jobs in this state: active, pending, lane (pending in a lane), scheduled, dead, "
+            "awaiting_children, retrying or completed. May be repeated.",
         ),
     ] = None,
-    lane: Annotated[str | None, typer.Option("--lane", metavar="LANE", help="Only jobs of this lane.")] = None,
+    lane: Annotated[str | None, typer.Option("--lane", metavar="LANE", help="Select only jobs in this lane.")] = None,
     name: _Name = None,
     error: Annotated[
         str | None,
-        typer.Option("--error", metavar="TEXT", help="Only jobs with this in their error's type or message."),
+        typer.Option(
+            "--error", metavar="TEXT", help="Select only jobs whose error type or message contains this text."
+        ),
     ] = None,
     text: Annotated[
         str | None,
         typer.Option(
-            "--text", metavar="TEXT", help="Only jobs with this in their id, arguments, wait or error; or order_id=17."
+            "--text",
+            metavar="TEXT",
+            help="Select only jobs with this text in their id, arguments, error or what they are waiting for. Use "
+            "NAME=VALUE, such as order_id=17, to match one argument.",
         ),
     ] = None,
     waits_for: Annotated[
         str | None,
-        typer.Option("--waits-for", metavar="WAIT", help="Only jobs in a wait: signal, sleep, gather, or signal:paid."),
+        typer.Option(
+            "--waits-for",
+            metavar="WAIT",
+            help="Select only jobs that are waiting for this: signal, sleep, gather, or a named signal such as "
+            "signal:paid.",
+        ),
     ] = None,
     since: Since = None,
     until: Until = None,
     tz: Zone = None,
-    retry: Annotated[bool, typer.Option("--retry", help="Retry the dead ones, after confirmation.")] = False,
+    retry: Annotated[bool, typer.Option("--retry", help="Retry the matching dead jobs, after confirmation.")] = False,
     now: Annotated[
-        bool, typer.Option("--now", "--promote", help="Run the scheduled ones now, after confirmation.")
+        bool, typer.Option("--now", "--promote", help="Run the matching scheduled jobs now, after confirmation.")
     ] = False,
-    cancel: Annotated[bool, typer.Option("--cancel", help="Cancel all but dead ones, after confirmation.")] = False,
-    remove: Annotated[bool, typer.Option("--remove", help="Delete all but active ones, after confirmation.")] = False,
+    cancel: Annotated[
+        bool, typer.Option("--cancel", help="Cancel the matching jobs, except dead ones, after confirmation.")
+    ] = False,
+    remove: Annotated[
+        bool, typer.Option("--remove", help="Delete the matching jobs, except active ones, after confirmation.")
+    ] = False,
     send_again: Annotated[
-        bool, typer.Option("--send-again", help="Send a copy of the completed ones, after confirmation.")
+        bool, typer.Option("--send-again", help="Send a copy of each matching completed job, after confirmation.")
     ] = False,
     limit: _Limit = None,
     reverse: Annotated[bool, typer.Option("--reverse", "-r", help="Reverse the order within each state.")] = False,
     scan: Annotated[
-        int | None, typer.Option("--scan", metavar="N", parser=integer(1), help="A listing searches at most N jobs.")
+        int | None,
+        typer.Option(
+            "--scan", metavar="N", parser=integer(1), help="Examine at most N jobs when listing with a filter."
+        ),
     ] = None,
     after: Annotated[
-        str | None, typer.Option("--page", "--after", metavar="MARK", help="Go on where a listing ended.")
+        str | None,
+        typer.Option(
+            "--page", "--after", metavar="CURSOR", help="Continue an earlier listing from the cursor that it printed."
+        ),
     ] = None,
     yes: Yes = False,
     payload: _Payload = False,
@@ -128,19 +158,20 @@ def jobs(
 ) -> None:
     """List jobs, or act on all that match.
 
-    Lists each queue's active jobs (by end of lease), then pending (by priority and age), scheduled (by run time)
-    and dead jobs. Parents that wait for their children are found only with --state awaiting_children.
-    --state retrying lists the jobs that have failed and will run again: up to 200 by most failures, then the rest.
-    --state completed lists the jobs that have keep_info, newest first, for as long as their results are kept.
+    Lists each queue's active jobs (by lease expiry), then pending (by priority and age), scheduled (by run time) and
+    dead jobs. Parents that are waiting for their children are listed only with --state awaiting_children. --state
+    retrying lists the jobs that have failed and will run again, starting with up to 200 that have failed most often.
+    --state completed lists the completed jobs that have the keep_info option, newest first, for as long as their
+    results are kept.
 
-    A search goes on until it has found enough, or to the end. --since and --until go by when a job ended, or if it
-    has not, when it was sent. --text order_id=17 finds that argument and not 170.
+    A search continues until it has found --most jobs or examined them all. --since and --until refer to the time when a
+    job finished or, if it is unfinished, when it was sent. --text order_id=17 matches that exact value, so it does not
+    find order_id=170.
 
-    --retry, --now, --cancel and --remove search to the end, and say how many jobs match before they change any.
-    A retry takes along the dead children and parents of a job's flow.
-    With --lane and no --state, --cancel and --remove touch only the jobs that wait in the lane.
-    With --state completed and no other state, --remove deletes results: all of them, or with a filter those of
-    the matching jobs that have keep_info.
+    --retry, --now, --cancel and --remove search all jobs, and show how many match before changing any. Retrying a job
+    also retries the dead children and parents in its flow. With --lane and no --state, --cancel and --remove affect
+    only the lane's pending jobs. If completed is the only --state, --remove deletes stored results: all of them or,
+    with a filter, those of the matching jobs that have keep_info.
 
     Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue.
 
@@ -185,7 +216,7 @@ def jobs(
         if action == "remove" and places == ("completed",):
             deleted, expired = remove_results(conn, queues, query, limit, yes=yes)
             sentence = f"{counted(deleted, 'result')} removed"
-            _report(queue, "removed", sentence, Outcome(deleted), expired, "had expired", json=json)
+            _report(queue, "removed", sentence, Outcome(deleted), expired, "had already expired", json=json)
             return
         if action:
             done, left = _change(
@@ -193,8 +224,8 @@ def jobs(
             )
             if queue and lane is not None and not done.done + left:
                 find_lane(conn, queue, lane)
-            why_left = "had moved on, or had a child that is deleted" if retry else "had moved on"
-            why_left = "had expired, or took their arguments from children" if send_again else why_left
+            why_left = "skipped (state changed, or a child was deleted)" if retry else "skipped (state changed)"
+            why_left = "skipped (expired, or arguments came from child jobs)" if send_again else why_left
             _, outcome, verb = _ACTION_TEXTS[action]
             verb += f" ({times})" if times and not done.done else ""
             _report(queue, outcome, f"{counted(done.done, 'job')} {verb}", done, left, why_left, json=json)
@@ -216,10 +247,15 @@ def dead(
     name: _Name = None,
     error: Annotated[
         str | None,
-        typer.Option("--error", metavar="TEXT", help="Only jobs with this in their error's type or message."),
+        typer.Option(
+            "--error", metavar="TEXT", help="Select only jobs whose error type or message contains this text."
+        ),
     ] = None,
     older_than: Annotated[
-        str | None, typer.Option("--older-than", metavar="SPAN", help="Only jobs dead for longer than this: 2h.")
+        str | None,
+        typer.Option(
+            "--older-than", metavar="DURATION", help="Select only jobs that died longer ago than this, such as 2h."
+        ),
     ] = None,
     since: Since = None,
     until: Until = None,
@@ -234,7 +270,7 @@ def dead(
 ) -> None:
     """List, retry or delete dead jobs.
 
-    Without QUEUE it lists those of all queues; --retry and --purge need one.
+    Without QUEUE, lists the dead jobs of all queues. --retry and --purge require QUEUE.
 
     Jobs are listed in order of creation. The filters also apply to --retry and --purge. A job that someone else
     retries in the meantime is left alone.
@@ -252,7 +288,9 @@ def dead(
 
     action = chosen_action({"--retry": retry, "--purge": purge})
     if action and queue is None:
-        raise InvalidInputError(f"{action} needs a queue: write echomq dead QUEUE {action}; echomq dead lists them all")
+        raise InvalidInputError(
+            f"{action} requires a queue: run echomq dead QUEUE {action}; echomq dead lists the dead jobs of all queues"
+        )
     if action:
         require_yes(json=json, yes=yes)
     if older_than is not None:
@@ -270,7 +308,7 @@ def dead(
             change: Action = "retry" if retry else "remove"
             done, left = _change(conn, queues, query, change, limit, lambda chosen: describe(len(chosen)), yes=yes)
             outcome, verb = ("retried", "retried") if retry else ("purged", "deleted")
-            why_left = "no longer dead, or with a child that is deleted" if retry else "no longer dead"
+            why_left = "skipped (no longer dead, or a child was deleted)" if retry else "skipped (no longer dead)"
             _report(queue, outcome, f"{describe(done.done)} {verb}", done, left, why_left, json=json)
         else:
             _list_dead(conn, queue, queues, query, limit or _DEFAULT_LIMIT, payload=payload, json=json)
@@ -369,9 +407,9 @@ def _list(
     kept = sum(overview.seen.completed_kept for overview in read)
     if "completed" in query.places:
         parts["completed"] = f"{kept:,} completed"
-    looked = f" that match, of {search.looked_at:,} looked at" if query.filters else ""
+    looked = f" that match, of {search.looked_at:,} examined" if query.filters else ""
     looked += f" ({query.times})" if query.times else ""
-    more = f"; go on with --page {search.next}" if search.next else ""
+    more = f"; continue with --page {search.next}" if search.next else ""
     has = "the queue has" if queue else "the queues have"
     summary = f"{len(found):,} listed{looked}; {has} {', '.join(parts.values())}{more}"
     total = {
@@ -412,9 +450,9 @@ def _filter_hint(query: Query) -> str | None:
     from echomq.app.inspect.text_search import names_an_argument
 
     if "*" in (query.error or ""):
-        return "a star stands for an id or number only in the whole error of a group, as echomq failures shows it"
+        return "* matches an id or number only if --error is a complete error, exactly as echomq failures shows it"
     if names_an_argument(query.text or "") and not query.writer.jobs:
-        return "arguments that were sent by position have names only with --app; without it, search for the value"
+        return "positional arguments can be searched by name only with --app: pass --app, or search for the value alone"
     return name_hint(query.names[0]) if query.names else None
 
 
@@ -434,6 +472,6 @@ def _list_dead(
         raise views[0]
     total, looked_at = sum(seen.dead for seen in views if not isinstance(seen, Exception)), search.looked_at
     where = f"queue {queue}" if queue else counted(len(queues), "queue")
-    summary = f"{len(found):,} listed, of {counted(total, 'dead job')} in {where}; {looked_at:,} looked at"
+    summary = f"listed {len(found):,} of {counted(total, 'dead job')} in {where}; {looked_at:,} examined"
     about = {"total": total, "looked_at": looked_at}
     job_rows.show(conn, queue, found, DEAD_HEADINGS, about, summary, payload=payload, json=json)

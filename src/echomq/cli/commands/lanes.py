@@ -48,26 +48,50 @@ def _weight(text: str) -> int:
 def lanes(
     queue: AnyQueue = None,
     lane: Annotated[
-        str | None, typer.Argument(metavar="LANE", help="One lane, by name or id.", show_default=False)
+        str | None,
+        typer.Argument(metavar="LANE", help="The name or id of the lane to show or change.", show_default=False),
     ] = None,
     pause: Annotated[bool, typer.Option("--pause", help="Stop the lane's jobs from starting.")] = False,
     span: Annotated[
         float | None,
-        typer.Option("--for", metavar="SPAN", parser=seconds(0.001), help="With --pause: resume after this long."),
+        typer.Option(
+            "--for",
+            metavar="DURATION",
+            parser=seconds(0.001),
+            help="With --pause, resume the lane automatically after this duration.",
+        ),
     ] = None,
     resume: Annotated[bool, typer.Option("--resume", help="Resume a paused lane.")] = False,
     limit: Annotated[
-        str | None, typer.Option("--limit", metavar="N", help="Maximum active jobs, none or exempt.")
+        str | None,
+        typer.Option(
+            "--limit",
+            metavar="N",
+            help="The maximum number of active jobs in the lane. Use none to restore the limit set in code, or exempt "
+            "for no limit.",
+        ),
     ] = None,
     rate: Annotated[
-        str | None, typer.Option("--rate", metavar="N/PERIOD", help="Maximum starts, as in 10/s, none or exempt.")
+        str | None,
+        typer.Option(
+            "--rate",
+            metavar="N/PERIOD",
+            help="The maximum rate at which the lane's jobs start, such as 10/s. Use none to restore the rate set in "
+            "code, or exempt for no limit.",
+        ),
     ] = None,
     weight: Annotated[
-        int | None, typer.Option("--weight", metavar="W", parser=_weight, help="Jobs in a row a turn, or none.")
+        int | None,
+        typer.Option(
+            "--weight",
+            metavar="W",
+            parser=_weight,
+            help="The number of jobs that the lane may start on each of its turns. Use none to remove the weight.",
+        ),
     ] = None,
     drain: Annotated[bool, typer.Option("--drain", hidden=True)] = False,
     most: Annotated[
-        int, typer.Option("--most", "-n", metavar="N", parser=integer(1), help="How many lanes to list.")
+        int, typer.Option("--most", "-n", metavar="N", parser=integer(1), help="List at most N lanes.")
     ] = 50,
     yes: Annotated[bool, typer.Option("--yes", "-y", hidden=True)] = False,
     new: New = False,
@@ -78,12 +102,12 @@ def lanes(
 ) -> None:
     """List the lanes, or act on one.
 
-    The lane with the most pending jobs comes first. A lane is listed while it has a job or a setting. Naming any other
-    without --new gives a warning, or an error if the queue has never finished a job.
+    The lane with the most pending jobs comes first. A lane is listed while it has a job or a setting. Naming an
+    unlisted lane without --new causes a warning, or an error if the queue has never finished a job.
 
-    A --limit or --rate wins over the jobs' lane_limit or lane_rate. With none the lane returns to the code's value, if
-    there is one, and with exempt it has no such limit at all. To delete its pending jobs, use echomq jobs QUEUE --lane
-    LANE --remove.
+    --limit and --rate override the jobs' lane_limit and lane_rate options. The value none restores the setting from
+    your code, if there is one, and exempt lifts the limit entirely. To delete a lane's pending jobs, use echomq jobs
+    QUEUE --lane LANE --remove.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue or lane.
 
@@ -107,9 +131,9 @@ def lanes(
         {"--pause": pause, "--resume": resume, "--limit": limit, "--rate": rate, "--weight": weight, "--drain": drain}
     )
     if span is not None and not pause:
-        raise InvalidInputError("--for is the length of a pause: add --pause, or leave --for out")
+        raise InvalidInputError("--for can be used only with --pause")
     if action and lane is None:
-        raise InvalidInputError(f"{action} acts on one lane: echomq lanes {queue or 'QUEUE'} LANE {action}")
+        raise InvalidInputError(f"{action} requires a lane: run echomq lanes {queue or 'QUEUE'} LANE {action}")
     if drain:
         require_yes(json=json, yes=yes)
     value = _limit(limit) if limit is not None else _rate(rate) if rate is not None else weight or span
@@ -154,7 +178,7 @@ def _list(queue: str | None, found: list[LaneInfo], now_ms: int, most: int, *, j
         print_lanes(shown, now_ms, with_queue=queue is None)
     depth = counted(sum(lane.depth for lane in found), "job")
     where = f"queue {queue}" if queue else "all queues"
-    output.line(f"{len(shown):,} listed, of {counted(len(found), 'lane')} in {where} with {depth} waiting")
+    output.line(f"listed {len(shown):,} of {counted(len(found), 'lane')} in {where}, with {depth} waiting")
 
 
 def _limit(text: str) -> float | None:
@@ -164,7 +188,8 @@ def _limit(text: str) -> float | None:
         return number_or_none("--limit", text, least=1)
     except InvalidInputError:
         raise InvalidInputError(
-            f"--limit {text!r:.100}: a whole number of 1 or more is allowed, none for the code's limit, or exempt"
+            "--limit must be a whole number of 1 or more, 'none' (use the limit set in code) or 'exempt', not "
+            f"{text!r:.100}"
         ) from None
 
 
@@ -191,8 +216,8 @@ def _apply_and_reload(conn: Connector, lane: LaneInfo, change: Call[None]) -> La
 
 def _describe_setting(setting: str, value: str | None, source: str | None) -> str:
     if value is None:
-        return f"is exempt from the code's {setting}" if source == "operator" else f"has no {setting}"
-    return f"is limited to {value}" + (" by the code" if source == "code" else "")
+        return f"is exempt from the {setting} set in code" if source == "operator" else f"has no {setting}"
+    return f"is limited to {value}" + (" (set in code)" if source == "code" else "")
 
 
 def _pause(conn: Connector, lane: LaneInfo, span: float | None) -> _Outcome:
@@ -205,7 +230,9 @@ def _pause(conn: Connector, lane: LaneInfo, span: float | None) -> _Outcome:
     if now.opens is not None:
         sentence = f"is paused until {utc_text(as_ms(now.opens))}"
     else:
-        sentence = "is paused already, until --resume" if now.paused else "was paused, and is open again"
+        sentence = (
+            "is already paused until you run --resume" if now.paused else "was paused, and the pause has already ended"
+        )
     return "paused", sentence, {"opens_ms": as_ms(now.opens)}
 
 
@@ -214,7 +241,7 @@ def _set(conn: Connector, lane: LaneInfo, action: str, value: Any) -> _Outcome:
 
     if action == "--weight":
         conn.run(verbs.weight(lane.queue, lane.id, value, name=lane.name))
-        return "weighted", "has no weight" if value is None else f"has the weight {value:,}", {"weight": value}
+        return "weighted", "has no weight" if value is None else f"has a weight of {value:,}", {"weight": value}
     if action == "--rate":
         now = _apply_and_reload(conn, lane, verbs.rate(lane.queue, lane.id, value, name=lane.name))
         sentence = _describe_setting("rate", now.rate and f"a rate of {now.rate}", now.rate_from)
@@ -234,7 +261,7 @@ def _act(conn: Connector, lane: LaneInfo, action: str, value: Any, *, yes: bool)
         return _pause(conn, lane, value)
     if action == "--resume":
         conn.run(verbs.resume(lane.queue, lane.id))
-        return "resumed", "is resumed", {}
+        return "resumed", "was resumed", {}
     if action != "--drain":
         return _set(conn, lane, action, value)
     if lane.depth:
@@ -242,4 +269,4 @@ def _act(conn: Connector, lane: LaneInfo, action: str, value: Any, *, yes: bool)
     drained = 0
     while step := conn.run(verbs.drain(lane.queue, lane.id)):
         drained += step
-    return "drained", f"is drained: {counted(drained, 'job')} deleted", {"jobs": drained}
+    return "drained", f"was drained: {counted(drained, 'job')} deleted", {"jobs": drained}

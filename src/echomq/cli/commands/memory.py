@@ -9,12 +9,13 @@ from echomq.identity.errors import EchoMQError
 def memory(
     queue: AnyQueue = None, url: Url = None, fence: Fence = None, wire: WireText = None, json: Json = False
 ) -> None:
-    """Show what fills the server.
+    """Show what is using the server's memory.
 
-    Estimates the bytes of each queue's waiting jobs, dead jobs and results, largest queue first. Waiting jobs include
-    scheduled and running ones. On a large database, only a sample of the keys is measured.
+    Estimates the memory used by each queue's waiting jobs, dead jobs and results, largest queue first. Waiting jobs
+    include scheduled and running ones. On a large database, only a sample of the keys is measured.
 
-    Exit codes: 0 success; 1 server unreachable, or it does not allow measuring; 2 invalid arguments or no such queue.
+    Exit codes: 0 success; 1 server unreachable, or it does not allow memory usage to be measured; 2 invalid arguments
+    or no such queue.
 
     \b
     Examples:
@@ -52,7 +53,7 @@ def memory(
         output.table(("queue", ">waiting jobs", ">dead jobs", ">results", ">total"), rows)
     output.line(found.basis if found.queues else "There are no queues on this server.")
     for address, (used, limit) in servers.items():
-        of_limit = f" of {format_bytes(limit)} ({used / limit:.0%})" if limit else ", and has no maxmemory"
+        of_limit = f" of {format_bytes(limit)} ({used / limit:.0%})" if limit else ", and has no maxmemory limit"
         output.line(f"{address or 'The server'} uses {format_bytes(used)}{of_limit}.")
     for warning in warnings:
         output.warn(warning)

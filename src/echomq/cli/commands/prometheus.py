@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 
 def prometheus(
     target: Annotated[
-        str | None, typer.Argument(metavar="[APP]", help="The app, as in tasks:mq, for its server and prefix.")
+        str | None,
+        typer.Argument(metavar="[APP]", help="The app whose server and queue prefix to use, such as tasks:mq."),
     ] = None,
     port: Port = 8378,
     host: Host = "127.0.0.1",
@@ -28,10 +29,11 @@ def prometheus(
 ) -> None:
     """Serve the queues' metrics to Prometheus.
 
-    One exporter covers all workers. It runs on while the server is away, and then reports echomq_up 0. It asks for no
-    password, and shows only counts, times and the names of queues and jobs. Needs the library prometheus-client.
+    One exporter covers all workers. While the server is unreachable, it keeps running and reports echomq_up 0. It has
+    no password protection, and exposes only counts, times and the names of queues and jobs. Requires the
+    prometheus-client package.
 
-    Exit codes: 0 stopped by Ctrl-C or SIGTERM; 1 cannot listen; 2 invalid arguments.
+    Exit codes: 0 stopped by Ctrl-C or SIGTERM; 1 could not listen on the port; 2 invalid arguments.
 
     \b
     Examples:

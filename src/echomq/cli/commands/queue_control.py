@@ -62,7 +62,7 @@ def pause(
         conn.run(admin.pause_queue(known_queue(conn, queue, new=new)))
     report(
         {"queue": queue, "outcome": "paused"},
-        f"queue {queue} is paused: echomq resume {queue} lets its jobs start again",
+        f"queue {queue} is paused; to resume it, run echomq resume {queue}",
         json=json,
     )
 
@@ -80,7 +80,7 @@ def resume(queue: Queue, url: Url = None, fence: Fence = None, wire: WireText = 
 
     with connected(url, fence, wire) as conn:
         conn.run(admin.resume_queue(known_queue(conn, queue)))
-    report({"queue": queue, "outcome": "resumed"}, f"queue {queue} is resumed", json=json)
+    report({"queue": queue, "outcome": "resumed"}, f"queue {queue} was resumed", json=json)
 
 
 def drain(
@@ -94,8 +94,8 @@ def drain(
 ) -> None:
     """Delete a queue's pending jobs.
 
-    Asks for confirmation. Active jobs, dead jobs and jobs in lanes are kept, and it says how many. To delete those in
-    lanes too, use echomq jobs QUEUE --state pending --remove.
+    Asks for confirmation. Active jobs, dead jobs and jobs in lanes are kept, and their counts are shown. To delete
+    those in lanes too, use echomq jobs QUEUE --state pending --remove.
 
     Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue.
 
@@ -140,8 +140,8 @@ def obliterate(
     """Delete a queue and everything in it.
 
     Deletes its jobs, lanes, schedules, settings and counts, after you type its name to confirm. The queue must be
-    paused and, unless you pass --force, have no active jobs. To a flow's parent in another queue, a deleted child is
-    dead.
+    paused and, unless you pass --force, have no active jobs. If a deleted job has a parent in another queue, the parent
+    treats it as dead.
 
     Exit codes: 0 success; 1 the queue is not paused or not idle, not confirmed, or server unreachable; 2 invalid
     arguments or no such queue.
@@ -159,18 +159,18 @@ def obliterate(
     with connected(url, fence, wire) as conn:
         status = conn.run(overview(known_queue(conn, queue)))
         if not status.seen.paused:
-            raise NotNowError(f"queue {queue!r} is not paused: echomq pause {queue}, then try again")
+            raise NotNowError(f"queue {queue!r} is not paused: run echomq pause {queue}, then try again")
         if status.seen.active and not force:
             raise NotNowError(
-                f"queue {queue!r} has {counted(status.seen.active, 'active job')}: wait for them, or give --force, and "
-                "their work is lost"
+                f"queue {queue!r} has {counted(status.seen.active, 'active job')}: wait until none is active, or pass "
+                "--force to delete active jobs too and lose their work"
             )
         confirm_by_typing(f"{_describe_contents(status)} will be deleted permanently.", queue, yes=yes)
         try:
             conn.run(admin.obliterate(queue, force=force))
         except StateError as error:
-            raise NotNowError(f"queue {queue!r} came back into use, or someone else deleted it: {error}") from error
-    report({"queue": queue, "outcome": "obliterated"}, f"queue {queue} is gone", json=json)
+            raise NotNowError(f"queue {queue!r} is in use again, or was deleted by someone else: {error}") from error
+    report({"queue": queue, "outcome": "obliterated"}, f"queue {queue} was deleted", json=json)
 
 
 def _describe_contents(overview: QueueOverview) -> str:
@@ -182,22 +182,36 @@ def _describe_contents(overview: QueueOverview) -> str:
 def set_(
     queue: Queue,
     ceiling: Annotated[
-        str | None, typer.Option("--ceiling", metavar="N", help="Maximum active jobs across all workers, or none.")
+        str | None,
+        typer.Option(
+            "--ceiling", metavar="N", help="The maximum number of active jobs across all workers, or none for no limit."
+        ),
     ] = None,
     rate: Annotated[
         str | None,
-        typer.Option("--rate", metavar="N/PERIOD", help="Maximum rate of job starts, as in 10/s, or none."),
+        typer.Option(
+            "--rate",
+            metavar="N/PERIOD",
+            help="The maximum rate at which jobs start, such as 10/s, or none for no limit.",
+        ),
     ] = None,
     keep_dead: Annotated[
-        str | None, typer.Option("--keep-dead", metavar="N", help="How many dead jobs are kept; none keeps all.")
+        str | None,
+        typer.Option("--keep-dead", metavar="N", help="The maximum number of dead jobs to keep, or none for no limit."),
     ] = None,
     keep_dead_for: Annotated[
         str | None,
-        typer.Option("--keep-dead-for", metavar="SPAN", help="How long to keep them, as in 7d; none is forever."),
+        typer.Option(
+            "--keep-dead-for", metavar="DURATION", help="How long to keep dead jobs, such as 7d, or none for no limit."
+        ),
     ] = None,
     keep_completed: Annotated[
         str | None,
-        typer.Option("--keep-completed", metavar="N", help="How many completed jobs with keep_info are kept, or none."),
+        typer.Option(
+            "--keep-completed",
+            metavar="N",
+            help="The maximum number of completed jobs whose details are kept (see keep_info), or none for no limit.",
+        ),
     ] = None,
     yes: Yes = False,
     new: New = False,
@@ -208,8 +222,8 @@ def set_(
 ) -> None:
     """Show or change a queue's settings.
 
-    Changes apply to all workers immediately. Workers delete dead jobs beyond the limits, earliest deaths first. If a
-    new limit would delete existing jobs, you are asked to confirm.
+    Changes apply to all workers immediately. Workers delete dead jobs beyond the limits, starting with those that died
+    first. If a new limit would delete existing jobs, you are asked to confirm.
 
     Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue.
 
@@ -245,7 +259,9 @@ def set_(
         if (max_completed := changes.get("keep_completed")) is not None and max_completed < seen.completed_kept:
             require_yes(json=json, yes=yes)
             amount = f"{seen.completed_kept - max_completed:,} of {counted(seen.completed_kept, 'completed job')}"
-            confirm(f"Let the workers delete all but the results of {amount} of queue {queue}?", yes=yes)
+            confirm(
+                f"Let the workers delete the details of {amount} of queue {queue}, keeping only the results?", yes=yes
+            )
         conn.run(change_settings(queue, changes))
         settings = conn.run(queue_view.queue(queue)).settings
     if json:

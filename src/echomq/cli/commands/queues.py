@@ -11,10 +11,16 @@ from echomq.identity.errors import EchoMQError, InvalidInputError
 
 _Watch: TypeAlias = Annotated[
     float | None,
-    typer.Option("--watch", "-w", metavar="SECONDS", parser=seconds(0.1), help="Refresh at this interval, with rates."),
+    typer.Option(
+        "--watch",
+        "-w",
+        metavar="SECONDS",
+        parser=seconds(0.1),
+        help="Refresh at this interval, and show jobs per second.",
+    ),
 ]
 _Times: TypeAlias = Annotated[
-    int | None, typer.Option("--times", metavar="N", parser=integer(1), help="With --watch: stop after N readings.")
+    int | None, typer.Option("--times", metavar="N", parser=integer(1), help="With --watch, stop after N updates.")
 ]
 
 
@@ -32,8 +38,8 @@ def queues(
 
     Shows the job counts and workers of each queue, or one queue with its settings. "oldest" is the age of the oldest
     job that could start. "late" is how overdue the earliest scheduled job or schedule is. "notes" says which jobs are
-    blocked, and why. A line below names each queue in which ten or more jobs are retrying or have died in the last
-    five minutes. With --watch and --json, each reading is one line of JSON.
+    blocked, and why. A line below the table names each queue in which ten or more jobs are retrying or have died in the
+    last five minutes. With --watch and --json, each update is one line of JSON.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
 
@@ -57,7 +63,7 @@ def stats(
     wire: WireText = None,
     json: Json = False,
 ) -> None:
-    """Like echomq queues, without the reasons.
+    """Show the queues, without explaining why their jobs wait.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
 
@@ -84,7 +90,7 @@ def _show(
     from echomq.protocol.composition import together
 
     if times is not None and watch is None:
-        raise InvalidInputError("--times counts the readings of --watch: give --watch SECONDS, too")
+        raise InvalidInputError("--times can be used only with --watch SECONDS")
     with connected(*server) as conn:
         named = known_queues(conn, [queue] if queue else [], exact=exact)
         if watch is not None:

@@ -18,15 +18,17 @@ HEADINGS: Final = ("id", "name", "queue", "worker", ">running for", ">attempts",
 
 def running(
     queue: AnyQueue = None,
-    payload: Annotated[bool, typer.Option("--payload", help="Show the arguments, which may be private.")] = False,
+    payload: Annotated[
+        bool, typer.Option("--payload", help="Show the arguments, which may contain private data.")
+    ] = False,
     url: Url = None,
     fence: Fence = None,
     wire: WireText = None,
     json: Json = False,
 ) -> None:
-    """List the active jobs and who runs them.
+    """List the active jobs and their workers.
 
-    The longest running comes first. A job that has just started may lack its worker and time.
+    The longest-running job comes first. A job that has just started may not show its worker and running time yet.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
 

@@ -47,24 +47,36 @@ The column "in words" also describes the timing, and `echomq schedules QUEUE NAM
 def schedules(
     queue: AnyQueue = None,
     name: Annotated[
-        str | None, typer.Argument(metavar="NAME", help="One schedule, by its name.", show_default=False)
+        str | None,
+        typer.Argument(metavar="NAME", help="The name of the schedule to show or change.", show_default=False),
     ] = None,
     count: Next = None,
-    now: Annotated[bool, typer.Option("--now", help="Run it once now, besides its regular runs.")] = False,
+    now: Annotated[
+        bool, typer.Option("--now", help="Run the schedule once now, in addition to its regular runs.")
+    ] = False,
     backfill: Annotated[
-        tuple[str, str] | None, typer.Option(metavar="FROM TO", help="Run each past slot from FROM until before TO.")
+        tuple[str, str] | None,
+        typer.Option(
+            metavar="FROM TO",
+            help="Run the schedule for each past scheduled time from FROM up to, but not including, TO.",
+        ),
     ] = None,
     at_once: Annotated[
-        int | None, typer.Option(metavar="N", parser=integer(1), help="Jobs of --backfill at a time. Default: 1.")
+        int | None,
+        typer.Option(metavar="N", parser=integer(1), help="How many --backfill jobs may run at once. Default: 1."),
     ] = None,
     pause: Annotated[bool, typer.Option("--pause", help="Pause the schedule.")] = False,
-    resume: Annotated[bool, typer.Option("--resume", help="Resume from the next slot.")] = False,
-    remove: Annotated[bool, typer.Option("--remove", "--cancel", help="Delete it; its jobs so far are kept.")] = False,
+    resume: Annotated[bool, typer.Option("--resume", help="Resume the schedule from its next scheduled time.")] = False,
+    remove: Annotated[
+        bool,
+        typer.Option("--remove", "--cancel", help="Delete the schedule. Jobs that it has already created are kept."),
+    ] = False,
     limit: Annotated[
-        int, typer.Option("--most", "--limit", "-n", metavar="N", parser=integer(1), help="How many to list.")
+        int, typer.Option("--most", "--limit", "-n", metavar="N", parser=integer(1), help="List at most N schedules.")
     ] = 50,
     payload: Annotated[
-        bool, typer.Option("--payload", help="Show the templates, which may hold private data.")
+        bool,
+        typer.Option("--payload", help="Show the payload that each schedule sends, which may contain private data."),
     ] = False,
     url: Url = None,
     fence: Fence = None,
@@ -73,9 +85,11 @@ def schedules(
 ) -> None:
     """List the schedules, or act on one.
 
-    The next to run comes first, and times are in each schedule's zone. `echomq send` creates and changes schedules.
+    Schedules are sorted by their next run, and times are shown in each schedule's time zone. `echomq send` creates and
+    changes schedules.
 
-    FROM and TO are times such as 2026-03-01, 'monday 9:00' or now, or spans ago such as 7d. A day alone is its start.
+    FROM and TO are times such as 2026-03-01, 'monday 9:00' or now, or durations such as 7d, meaning that long ago. A
+    date without a time means the start of that day.
 
     If your app registers a schedule at startup, it will come back after --remove: delete
     it from the code too, or use --pause, which survives restarts.
@@ -104,10 +118,10 @@ def schedules(
     flags = {"--next": count, "--now": now, "--backfill": backfill, "--pause": pause, "--resume": resume}
     action = chosen_action({**flags, "--remove": remove})
     if at_once and not backfill:
-        raise InvalidInputError("--at-once needs --backfill: use that, or leave --at-once out")
+        raise InvalidInputError("--at-once can be used only with --backfill")
     if action and name is None:
         usage = f"echomq schedules {queue or 'QUEUE'} NAME {action} {'FROM TO' if backfill else count or ''}"
-        raise InvalidInputError(f"{action} acts on one schedule: {usage.rstrip()}")
+        raise InvalidInputError(f"{action} requires a schedule name: run {usage.rstrip()}")
     with connected(url, fence, wire, mints=now or bool(backfill)) as conn:
         queues = known_queues(conn, [queue] if queue else [])
         if action and queue and name is not None and count is None:
@@ -145,7 +159,7 @@ def schedules(
         if rows:
             output.table(headings, rows, spare=_OPTIONAL_COLUMNS)
         where = f"queue {queue}" if queue else "all queues"
-        output.line(f"{len(found):,} listed, of {counted(total, 'schedule')} in {where}")
+        output.line(f"listed {len(found):,} of {counted(total, 'schedule')} in {where}")
     else:
         _show(*listed[0], now_ms, runs, last or [], payload=payload)
 
@@ -172,7 +186,7 @@ def _show(
         ("schedule", view.name + (f" (job {info.job})" if info.job not in (None, view.name) else "")),
         ("when", info.text or _timing(view, info)),
         ("line", info.line),
-        ("calendar", last_day and f"read until {last_day}"),
+        ("calendar", last_day and f"exclusions known until {last_day}"),
         *last_run_fields(info, last, zone, now),
         ("skipped", counted(info.skipped, "run") if info.skipped else None),
         *run_fields(runs or ([info.next_run] if info.next_run else []), zone, now, otherwise=why_no_run(info)),
@@ -220,14 +234,17 @@ def _run_now(conn: Connector, queue: str, name: str) -> tuple[dict[str, object],
     if found.view.parsed(found.kind).definition is not None:
         job_id, _, duplicate = conn.run(run_now(ScheduleStore(queue), name))
         if duplicate:
-            raise NotNowError(f"schedule {name!r} of queue {queue!r} has an unfinished job with its key: {job_id}")
+            raise NotNowError(
+                f"schedule {name!r} of queue {queue!r} was not run, because the unfinished job {job_id} has its "
+                "deduplication key"
+            )
     else:  # the schedule was registered by a different client library
         template = conn.run(schedule_view.template(queue, name, cron=found.kind is ScheduleKind.CRON))
         if template is None:
-            raise NotNowError(f"schedule {name!r} of queue {queue!r} has no template: there is nothing to run")
+            raise NotNowError(f"schedule {name!r} of queue {queue!r} has no stored payload, so there is nothing to run")
         admit = partial(jobs.enqueue, queue, payload=template)
         job_id = conn.run(admit_fresh(f"a run of schedule {name!r}", conn.mint, admit)).id
-    return {"outcome": "admitted", "job": job_id}, f"schedule {name} of queue {queue} runs now, as {job_id}"
+    return {"outcome": "admitted", "job": job_id}, f"schedule {name} of queue {queue} sent job {job_id} to run now"
 
 
 def _backfill(
@@ -250,10 +267,12 @@ def _backfill(
     added = sum(not job["duplicate"] for job in jobs)
     outcome: dict[str, object] = {"outcome": "backfilled", "lane": found.lane, "added": added, "jobs": jobs}
     if not jobs:
-        return outcome, f"schedule {name} of queue {queue} has no past slot in that range"
+        return outcome, f"schedule {name} of queue {queue} has no past scheduled time in that range"
     first, last = (in_zone(utc_datetime(found.intervals[at][1]), zone) for at in (0, -1))
     sent = f"schedule {name} of queue {queue} sent {counted(added, 'job')} to lane {found.lane}, for {first} to {last}"
-    return outcome, sent if added == len(jobs) else f"{sent}; {counted(len(jobs) - added, 'slot')} had one already"
+    return outcome, sent if added == len(
+        jobs
+    ) else f"{sent}; {counted(len(jobs) - added, 'scheduled time')} already had a job"
 
 
 def _pause(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], str]:
@@ -262,7 +281,10 @@ def _pause(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], s
 
     _find_schedule(conn, queue, name)
     if conn.run(cron.pause(queue, name)) is Paused.ABSENT:
-        raise NotNowError(f"schedule {name!r} of queue {queue!r} has a record that cannot be read: it does not run")
+        raise NotNowError(
+            f"schedule {name!r} of queue {queue!r} cannot be paused: its stored definition is unreadable, so it does "
+            "not run"
+        )
     return {"outcome": "paused"}, f"schedule {name} of queue {queue} is paused"
 
 
@@ -274,7 +296,7 @@ def _resume(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], 
     _find_schedule(conn, queue, name)
     conn.run(resume(ScheduleStore(queue), name))
     info = info_of_view(*_find_schedule(conn, queue, name))
-    sentence = f"schedule {name} of queue {queue} runs next: {_next_run_text(info)}"
+    sentence = f"schedule {name} of queue {queue} was resumed; next run: {_next_run_text(info)}"
     return {"outcome": "resumed", "next_run_ms": as_ms(info.next_run)}, sentence
 
 
@@ -283,7 +305,7 @@ def _remove(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], 
 
     _find_schedule(conn, queue, name)
     conn.run(cron.cancel(queue, name))
-    return {"outcome": "cancelled"}, f"schedule {name} of queue {queue} is removed"
+    return {"outcome": "cancelled"}, f"schedule {name} of queue {queue} was removed"
 
 
 def _timing(view: ScheduleView, info: ScheduleInfo) -> str:

@@ -27,96 +27,161 @@ if TYPE_CHECKING:
 
 
 def _span(text: str, *flags: str) -> Any:
-    return typer.Option(*flags, metavar="SPAN", parser=seconds(0), help=text)
+    return typer.Option(*flags, metavar="DURATION", parser=seconds(0), help=text)
 
 
 def send(
-    target: Annotated[str | None, typer.Argument(metavar="[APP]", help="The app, as in tasks:mq.")] = None,
-    job_name: Annotated[str | None, typer.Argument(metavar="JOB", help="The job's name, or its last part.")] = None,
-    words: Annotated[list[str] | None, typer.Argument(metavar="ARG", help="Values, or name=value.")] = None,
+    target: Annotated[
+        str | None, typer.Argument(metavar="[APP]", help="The app that defines the job, such as tasks:mq.")
+    ] = None,
+    job_name: Annotated[
+        str | None, typer.Argument(metavar="JOB", help="The job's full name, or the part after the last dot.")
+    ] = None,
+    words: Annotated[
+        list[str] | None, typer.Argument(metavar="ARG", help="The job's arguments, each as a value or as name=value.")
+    ] = None,
     arg_files: Annotated[
         list[str] | None,
-        typer.Option("--arg-file", metavar="[NAME=]PATH", help="Read an argument from a file, or - for stdin."),
+        typer.Option(
+            "--arg-file",
+            metavar="[NAME=]PATH",
+            help="Read an argument from a file, or from standard input if PATH is -. May be repeated.",
+        ),
     ] = None,
-    at: Annotated[str | None, typer.Option("--at", metavar="TIME", help="Run once, at this time.")] = None,
-    after: Annotated[float | None, _span("Run once, after this long.", "--after", "--in")] = None,
+    at: Annotated[str | None, typer.Option("--at", metavar="TIME", help="Run the job once, at this time.")] = None,
+    after: Annotated[float | None, _span("Run the job once, after this delay.", "--after", "--in")] = None,
     cron: Annotated[
-        list[str] | None, typer.Option("--cron", metavar="LINE", help="Run by this cron line or RRULE. Repeatable.")
+        list[str] | None,
+        typer.Option(
+            "--cron",
+            metavar="LINE",
+            help="Run the job on the schedule of this cron expression or RRULE. May be repeated.",
+        ),
     ] = None,
-    every: Annotated[float | None, _span("Run at this interval.", "--every")] = None,
+    every: Annotated[float | None, _span("Run the job repeatedly, at this interval.", "--every")] = None,
     tz: Zone = None,
-    queue: Annotated[str | None, typer.Option("--queue", "-q", metavar="NAME", help="Default: the job's own.")] = None,
-    lane: Annotated[str | None, typer.Option("--lane", metavar="NAME", help="The job's lane.")] = None,
+    queue: Annotated[
+        str | None,
+        typer.Option("--queue", "-q", metavar="NAME", help="The queue to send the job to. Default: the job's queue."),
+    ] = None,
+    lane: Annotated[str | None, typer.Option("--lane", metavar="NAME", help="The lane to send the job to.")] = None,
     priority: Annotated[
-        int | None, typer.Option(metavar="N", parser=integer(-100, 100), help="From -100 to 100; larger goes first.")
+        int | None,
+        typer.Option(
+            metavar="N",
+            parser=integer(-100, 100),
+            help="The job's priority, from -100 to 100. Jobs with a higher priority start first.",
+        ),
     ] = None,
     dedup: Annotated[
-        str | None, typer.Option("--dedup", metavar="KEY", help="Add no job while one has this key.")
+        str | None,
+        typer.Option("--dedup", metavar="KEY", help="Skip the send if a waiting or running job has this key."),
     ] = None,
     debounce: Annotated[
-        tuple[str, str] | None, typer.Option(metavar="KEY SPAN", help="Run once the sends under KEY pause this long.")
+        tuple[str, str] | None,
+        typer.Option(
+            metavar="KEY DURATION",
+            help="Run the job only after DURATION has passed without another send with this KEY.",
+        ),
     ] = None,
-    max_wait: Annotated[float | None, _span("The longest that --debounce puts the job off.", "--max-wait")] = None,
+    max_wait: Annotated[
+        float | None, _span("The maximum time for which --debounce may postpone the job.", "--max-wait")
+    ] = None,
     throttle: Annotated[
-        tuple[str, str] | None, typer.Option(metavar="KEY SPAN", help="Run at most once in this time for KEY.")
+        tuple[str, str] | None,
+        typer.Option(metavar="KEY DURATION", help="Run the job at most once per DURATION for this KEY."),
     ] = None,
     replace: Annotated[
-        bool, typer.Option("--replace", help="With --dedup or --throttle: the newest send counts.")
+        bool,
+        typer.Option(
+            "--replace", help="With --dedup or --throttle, use the arguments of the latest send instead of skipping it."
+        ),
     ] = False,
     meta: Annotated[
-        list[str] | None, typer.Option(metavar="NAME=TEXT", help="Or a JSON object. Sent along. Repeatable.")
+        list[str] | None,
+        typer.Option(
+            metavar="NAME=TEXT", help="Attach metadata to the job, as NAME=TEXT or a JSON object. May be repeated."
+        ),
     ] = None,
-    own_id: Annotated[str | None, typer.Option(metavar="TEXT", help="Your own id; add no second job under it.")] = None,
-    id: Annotated[str | None, typer.Option(metavar="ID", help="The job's id. Default: a new one.")] = None,  # noqa: A002
+    own_id: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TEXT",
+            help="Your own id for the job. The send is skipped if a job with this id, or its result, still exists.",
+        ),
+    ] = None,
+    id: Annotated[  # noqa: A002
+        str | None, typer.Option(metavar="ID", help="The id to give the job. Default: a newly generated id.")
+    ] = None,
     max_attempts: Annotated[
-        int | None, typer.Option(metavar="N", parser=integer(1), help="How often it may fail.")
+        int | None,
+        typer.Option(metavar="N", parser=integer(1), help="How many times the job may fail before it is dead."),
     ] = None,
-    timeout: Annotated[float | None, _span("How long one run may take.", "--timeout")] = None,
-    expires: Annotated[float | None, _span("How late it may still start.", "--expires")] = None,
+    timeout: Annotated[float | None, _span("The time limit for each attempt.", "--timeout")] = None,
+    expires: Annotated[float | None, _span("How long after it is due the job may still start.", "--expires")] = None,
     during: Annotated[
-        str | None, typer.Option(metavar="HOURS", help="Start only in these hours, such as 09:00-17:00.")
+        str | None, typer.Option(metavar="HOURS", help="Start the job only during these hours, such as 09:00-17:00.")
     ] = None,
     days: Annotated[
-        str | None, typer.Option("--days", metavar="DAYS", help="The weekdays of --during, such as mon-fri.")
+        str | None,
+        typer.Option("--days", metavar="DAYS", help="The days of the week on which --during applies, such as mon-fri."),
     ] = None,
-    result_ttl: Annotated[float | None, _span("How long its result is kept.", "--result-ttl")] = None,
-    on_success: Annotated[str | None, typer.Option(metavar="JOB", help="Run this job after it completes.")] = None,
-    on_failure: Annotated[str | None, typer.Option(metavar="JOB", help="Run this job after each failure.")] = None,
-    on_dead: Annotated[str | None, typer.Option(metavar="JOB", help="Run this job if it dies.")] = None,
+    result_ttl: Annotated[float | None, _span("How long to keep the job's result.", "--result-ttl")] = None,
+    on_success: Annotated[str | None, typer.Option(metavar="JOB", help="Run JOB after the sent job completes.")] = None,
+    on_failure: Annotated[
+        str | None, typer.Option(metavar="JOB", help="Run JOB after each failed attempt of the sent job.")
+    ] = None,
+    on_dead: Annotated[str | None, typer.Option(metavar="JOB", help="Run JOB if the sent job dies.")] = None,
     name: Annotated[
-        str | None, typer.Option("--name", metavar="NAME", help="The schedule to create or change.")
+        str | None, typer.Option("--name", metavar="NAME", help="The name of the schedule to create or change.")
     ] = None,
     start: Start = None,
     end: End = None,
     exclude: Exclude = None,
     max_runs: Annotated[
-        int | None, typer.Option(metavar="N", parser=integer(1), help="End after so many runs.")
+        int | None, typer.Option(metavar="N", parser=integer(1), help="End the schedule after N runs.")
     ] = None,
-    jitter: Annotated[float | None, _span("Delay each run by up to this long.", "--jitter")] = None,
+    jitter: Annotated[float | None, _span("Delay each run of the schedule by up to this duration.", "--jitter")] = None,
     overlap: Annotated[
-        str | None, typer.Option(metavar="RULE", help="If the last run is unfinished: allow, skip, wait or cancel.")
+        str | None,
+        typer.Option(
+            metavar="RULE", help="What to do if the schedule's previous run is unfinished: allow, skip, wait or cancel."
+        ),
     ] = None,
     catch_up: Annotated[
-        str | None, typer.Option(metavar="RULE", help="Missed runs: one, skip, or a number to make up.")
+        str | None,
+        typer.Option(
+            metavar="RULE",
+            help="Which missed runs to make up for: one (the latest), skip (none), or a maximum number of runs.",
+        ),
     ] = None,
-    paused: Annotated[bool, typer.Option("--paused", help="Register the schedule paused.")] = False,
-    anchor: Annotated[str | None, typer.Option(metavar="TIME", help="Count --every from this time.")] = None,
-    first_in: Annotated[float | None, _span("The delay before the first run of --every.", "--first-in")] = None,
-    after_end: Annotated[bool, typer.Option("--after-end", help="Count --every from the end of the last run.")] = False,
-    url: Annotated[str | None, typer.Option("--url", metavar="URL", help="The server. Default: the app's.")] = None,
+    paused: Annotated[bool, typer.Option("--paused", help="Register the schedule as paused.")] = False,
+    anchor: Annotated[
+        str | None, typer.Option(metavar="TIME", help="Count the --every intervals from this time.")
+    ] = None,
+    first_in: Annotated[
+        float | None, _span("The delay before the first run of an --every schedule.", "--first-in")
+    ] = None,
+    after_end: Annotated[
+        bool, typer.Option("--after-end", help="Count the --every interval from the end of the previous run.")
+    ] = False,
+    url: Annotated[
+        str | None, typer.Option("--url", metavar="URL", help="The server to connect to. Default: the app's server.")
+    ] = None,
     imports: Imports = None,
     wire: WireText = None,
     json: Json = False,
 ) -> None:
     """Send a job now, later or on a schedule.
 
-    Arguments are converted by the function's annotations. Write lists and objects as JSON, and put -- before values
-    that begin with a dash. Each --arg-file gives one more argument. With --app or ECHOMQ_APP, APP is left out.
+    Arguments are converted according to the function's type annotations. Write lists and objects as JSON, and put --
+    before values that begin with a dash. Each --arg-file adds one argument. Omit APP if you use --app or ECHOMQ_APP.
 
-    A TIME is 18:00 (the next one), "tomorrow 9:00", "monday 9:00", "2027-01-04 9:00" or ISO 8601. Its zone is --tz,
-    else the app's, else UTC. A SPAN is 90 (seconds), 5m or 1h30m.
+    Write a TIME as 18:00 (its next occurrence), "tomorrow 9:00", "monday 9:00", "2027-01-04 9:00" or in ISO 8601.
+    Without --tz, times are in the app's time zone, or UTC. Write a DURATION as 90 (seconds), 5m or 1h30m.
 
-    With --cron or --every it creates the schedule --name, or replaces all its arguments and options.
+    With --cron or --every, the command creates a schedule with the name in --name. If that schedule exists, all its
+    arguments and options are replaced.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments, or no such app or job.
 
@@ -140,11 +205,11 @@ def send(
     keys = {"--debounce": debounce, "--throttle": throttle}
     when = chosen_action({"--at": at, "--after": after, "--cron": cron or None, "--every": every, **keys})
     if max_wait is not None and not debounce:
-        raise InvalidInputError("--max-wait needs --debounce: use that, or leave --max-wait out")
+        raise InvalidInputError("--max-wait can be used only with --debounce")
     if replace and dedup is None and not throttle:
-        raise InvalidInputError("--replace needs --dedup or --throttle: use one, or leave --replace out")
+        raise InvalidInputError("--replace can be used only with --dedup or --throttle")
     if days is not None and during is None:
-        raise InvalidInputError("--days needs --during: use that, or leave --days out")
+        raise InvalidInputError("--days can be used only with --during")
     timing: dict[str, Any] = {
         "name": name,
         "start": start,
@@ -194,7 +259,10 @@ def send(
                 period["tz"] = tz
             _register(job.every(every, **timing, **period), args, kwargs, now, json=json)
             if tz not in (None, "UTC") and every % 86_400 == 0:
-                output.warn("--every counts days of 24 hours: to keep a time of day when the clocks change, use --cron")
+                output.warn(
+                    "--every treats a day as exactly 24 hours: to keep the same time of day when the clocks change, "
+                    "use --cron"
+                )
         elif throttle:
             sent = job.throttle(throttle[0], seconds(0)(throttle[1]), replace=replace).enqueue(*args, **kwargs)
             report(sent, sent.info().due or now, held="key", replaced=replace)
@@ -219,7 +287,9 @@ def _split(words: list[str]) -> tuple[str, str, list[str]]:
     if chosen and (chosen.typed or not words or ":" not in words[0]):
         words = [chosen.target, *words]
     if len(words) < 2:
-        raise InvalidInputError(f"{'JOB' if words else 'APP'} is missing: echomq send [APP] JOB [ARG]..., see --help")
+        raise InvalidInputError(
+            f"{'JOB' if words else 'APP'} is missing: run echomq send [APP] JOB [ARG]...; see --help"
+        )
     return words[0], words[1], words[2:]
 
 
@@ -228,9 +298,11 @@ def _check_flags(when: str, timing: dict[str, Any], period: dict[str, Any]) -> N
         for option, value in options.items():
             if value is not None and when not in needed:
                 flag = "--" + option.replace("_", "-")
-                raise InvalidInputError(f"{flag} needs {' or '.join(needed)}: use that, or leave {flag} out")
+                raise InvalidInputError(f"{flag} can be used only with {' or '.join(needed)}")
     if when in ("--cron", "--every") and timing["name"] is None:
-        raise InvalidInputError(f"{when} creates a schedule, which needs a name to be changed or ended by: add --name")
+        raise InvalidInputError(
+            f"{when} creates a schedule, which needs a name so that you can change or remove it later: add --name"
+        )
 
 
 def _meta(words: list[str]) -> dict[str, object]:
@@ -244,7 +316,7 @@ def _meta(words: list[str]) -> dict[str, object]:
         except (ValueError, TypeError, RecursionError):
             if mistake := json_mistake(word):
                 raise InvalidInputError(f"--meta is not valid JSON: {mistake}") from None
-            raise InvalidInputError(f"--meta is {word!r:.100}: write NAME=TEXT, or a JSON object") from None
+            raise InvalidInputError(f"--meta must be NAME=TEXT or a JSON object, not {word!r:.100}") from None
     return found
 
 
@@ -255,7 +327,9 @@ def _catch_up(text: str | None) -> CatchUpOption | None:
         return "skip"
     limit = text.removeprefix("all:")
     if not limit.isdecimal():
-        raise InvalidInputError(f"--catch-up is {text!r:.100}: write one, skip, or the most runs to make up, as in 10")
+        raise InvalidInputError(
+            f"--catch-up must be 'one', 'skip' or the maximum number of runs to make up for, not {text!r:.100}"
+        )
     return "all", int(limit[:10])
 
 
@@ -276,7 +350,7 @@ def _job_named(mq: App, name: str) -> JobFunction[..., Any]:
     names = {**jobs, **mq.names}
     fitting = [name] if name in names else [full_name for full_name in jobs if full_name.endswith(f".{name}")]
     if len(fitting) > 1:
-        raise InvalidInputError(f"{name!r} fits several jobs: write {' or '.join(fitting)}")
+        raise InvalidInputError(f"{name!r} matches several jobs: use {' or '.join(fitting)}")
     if not fitting:
         raise InvalidInputError(f"the app has no job {name!r:.200}; nearest: {nearest(name, jobs)}")
     return names[fitting[0]]
@@ -307,15 +381,15 @@ def _report_job(
             }
         )
     elif job.duplicate and replaced:
-        output.line(f"{job.id} of queue {job.queue} has that key, and now these arguments")
+        output.line(f"job {job.id} of queue {job.queue} already has that key, and will use the new arguments")
     elif job.duplicate:
-        output.line(f"nothing was sent: {job.id} of queue {job.queue} has that {held}")
+        output.line(f"nothing was sent: job {job.id} of queue {job.queue} already has that {held}")
     else:
         output.line(f"sent {job.name} to queue {job.queue} as {job.id}")
         if due > now:
-            output.line(f"it runs {run_text(due, zone, now)}" + ("" if str(zone) == "UTC" else f" ({zone})"))
+            output.line(f"the job is due {run_text(due, zone, now)}" + ("" if str(zone) == "UTC" else f" ({zone})"))
     if due < now and not job.duplicate:
-        output.warn(f"it runs at once: --at was {run_text(due, zone, now)}")
+        output.warn(f"the job is due immediately, because --at is in the past: {run_text(due, zone, now)}")
 
 
 def _register(
@@ -339,8 +413,11 @@ def _register(
         output.line(f"schedule {schedule.name} of queue {schedule.queue} is {done.verdict.name.lower()}")
         output.fields([("when", schedule.text), *run_fields(runs, zone, now, otherwise=why_no_run(info))], wrap=True)
         if done.caught_up or done.dropped:
-            output.line(f"missed runs of its former times: {done.caught_up} enqueued, {done.dropped} dropped")
+            output.line(f"runs missed under the previous definition: {done.caught_up} enqueued, {done.dropped} dropped")
     if before and info and before.job != info.job:
-        output.warn(f"until now this schedule ran another job, {before.job}")
+        output.warn(f"this schedule previously ran a different job, {before.job}")
     if before and before.declared_by:
-        output.warn(f"the code of {before.declared_by} declares it: change it there, or a worker's start undoes this")
+        output.warn(
+            f"this schedule is declared in the code of {before.declared_by}: change it there, or the next worker to "
+            "start will undo this change"
+        )

@@ -11,9 +11,14 @@ import typer
 def server(
     home: Annotated[
         Path | None,
-        typer.Option(help="Its folder. Default: the app's, else $ECHOMQ_HOME, else .echomq.", metavar="FOLDER"),
+        typer.Option(
+            help="The server's data folder. Default: the app's folder, then $ECHOMQ_HOME, then .echomq.",
+            metavar="FOLDER",
+        ),
     ] = None,
-    durable: Annotated[bool, typer.Option("--durable", help="Fsync every write instead of once a second.")] = False,
+    durable: Annotated[
+        bool, typer.Option("--durable", help="Sync every write to disk, instead of syncing once a second.")
+    ] = False,
 ) -> None:
     """Run the embedded server.
 
@@ -35,6 +40,6 @@ def server(
     if home is None and (mq := chosen_app.app()):
         server = mq.backend.connections.server
         if not isinstance(source := server.source(quiet=True), EmbeddedSource):
-            raise InvalidInputError(f"the app uses {server!r}, not the embedded server: give --home to run one anyway")
+            raise InvalidInputError(f"the app uses {server!r}, not the embedded server: pass --home to run one anyway")
         home, durable = source.home, durable or source.durable
     serve(home, durable=durable)

@@ -12,12 +12,16 @@ from echomq.cli.shared import Fence, Json, Url, WireText, Yes, confirm, connecte
 
 
 def signal(
-    job_id: Annotated[str, typer.Argument(metavar="ID", help="The job's id, or its own id.", show_default=False)],
+    job_id: Annotated[
+        str, typer.Argument(metavar="ID", help="The job's id, or the own_id that it was sent with.", show_default=False)
+    ],
     name: Annotated[str, typer.Argument(metavar="NAME", help="The signal's name.", show_default=False)],
-    value: Annotated[str, typer.Argument(metavar="VALUE", help="Its value, as JSON.", show_default=False)],
+    value: Annotated[str, typer.Argument(metavar="VALUE", help="The signal's value, as JSON.", show_default=False)],
     queue: Annotated[
         str | None,
-        typer.Option("--queue", "-q", metavar="QUEUE", help="The job's queue. Default: any.", callback=queue_name),
+        typer.Option(
+            "--queue", "-q", metavar="QUEUE", help="The job's queue. Default: search all queues.", callback=queue_name
+        ),
     ] = None,
     yes: Yes = False,
     url: Url = None,
@@ -25,13 +29,14 @@ def signal(
     wire: WireText = None,
     json: Json = False,
 ) -> None:
-    """Send a job a signal.
+    """Send a signal to a job.
 
-    With --app, the value is checked against the type of the Signal of that name which the app's modules define,
-    and encoded by the app's codec. A value that cannot be checked is sent only after confirmation. Only the first
-    value of a signal counts. Write -- before a negative number.
+    With --app, the value is checked against the type of the app's Signal with that name, and encoded with the app's
+    codec. A value that cannot be checked is sent only after confirmation. Only the first value sent for a signal is
+    used. Put -- before a negative number.
 
-    Exit codes: 0 success; 1 not taken, not confirmed, or server unreachable; 2 invalid arguments or no such job.
+    Exit codes: 0 success; 1 signal not accepted, not confirmed, or server unreachable; 2 invalid arguments or no such
+    job.
 
     \b
     Examples:
@@ -49,13 +54,13 @@ def signal(
         where, job_id = locate(conn, job_id, queue)
         found = conn.run(sending(where, job_id, name, codecs, max_bytes))
         encoded = found.encoded(value)
-        advice = None if mq or found.is_checked else "To have it checked, name the app with --app."
+        advice = None if mq or found.is_checked else "To check the value against the signal's type, pass --app."
         for remark in filter(None, (found.not_awaited, found.unchecked, advice)):
             output.warn(remark)
         if not found.is_checked:
             require_yes(json=json, yes=yes)
-            confirm("Send it unchecked?", yes=yes)
+            confirm("Send the value without checking it?", yes=yes)
         conn.run(found.send(encoded))
     about: dict[str, object] = {"id": job_id, "queue": where, "signal": name, "outcome": "sent"}
     about |= {"checked": found.is_checked, "awaited": found.not_awaited is None}
-    report(about, f"job {job_id} of queue {where} has taken the signal {name!r}", json=json)
+    report(about, f"job {job_id} of queue {where} accepted the signal {name!r}", json=json)

@@ -14,9 +14,11 @@ HEADINGS: Final = ("queue", "name", "waits for", ">jobs")
 
 def waits(
     queue: AnyQueue = None,
-    limit: Annotated[int, typer.Option("--most", "-n", metavar="N", parser=integer(1), help="How many to list.")] = 20,
+    limit: Annotated[
+        int, typer.Option("--most", "-n", metavar="N", parser=integer(1), help="List at most N groups of jobs.")
+    ] = 20,
     scan: Annotated[
-        int, typer.Option("--scan", metavar="N", parser=integer(1), help="Look at N scheduled jobs of each queue.")
+        int, typer.Option("--scan", metavar="N", parser=integer(1), help="Examine at most N scheduled jobs per queue.")
     ] = 10_000,
     url: Url = None,
     fence: Fence = None,
@@ -25,8 +27,8 @@ def waits(
 ) -> None:
     """Count jobs by what they wait for.
 
-    Counts the jobs that wait for a signal, sleep, or wait for the children of a gather, the largest group first.
-    To list the jobs of a group, pass its wait to echomq jobs --waits-for.
+    Counts the jobs that are sleeping, waiting for a signal, or waiting for their children in a gather, largest group
+    first. To list the jobs in a group, pass its WAITS FOR value to echomq jobs --waits-for.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
 
@@ -41,7 +43,10 @@ def waits(
 
     with connected(url, fence, wire) as conn:
         found, unfinished = conn.run(reading.waits(known_queues(conn, [queue] if queue else []), scan))
-    warnings = [f"queue {name} has more than {scan:,} scheduled jobs: raise --scan" for name in unfinished]
+    warnings = [
+        f"queue {name} has more than {scan:,} scheduled jobs, so the counts are incomplete: increase --scan"
+        for name in unfinished
+    ]
     shown = found[:limit]
     if json:
         output.document({"total": len(found), "waits": [values.as_json(wait) for wait in shown], "warnings": warnings})
@@ -52,6 +57,6 @@ def waits(
         ]
         output.table(HEADINGS, rows)
     kinds = (f"{kind}: {counted(names.total(), 'job')}" for kind, names in reading.by_kind(found).items())
-    output.line("; ".join([f"{len(shown):,} listed, of {counted(len(found), 'wait')}", *kinds]))
+    output.line("; ".join([f"listed {len(shown):,} of {counted(len(found), 'wait')}", *kinds]))
     for warning in warnings:
         output.warn(warning)

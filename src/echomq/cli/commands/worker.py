@@ -29,12 +29,14 @@ def _concurrency(text: str) -> int | str:
             return number(text)
         return f"auto:{number(maximum)}" if colon else name
     except typer.BadParameter:
-        allowed = "a whole number, from 1 to 100000, is allowed, or auto, or auto:MAX with such a number"
-        raise typer.BadParameter(f"{str(text)!r:.200}; {allowed}") from None
+        allowed = "a whole number from 1 to 100000, 'auto', or 'auto:MAX' with MAX in that range"
+        raise typer.BadParameter(f"must be {allowed}, not {str(text)!r:.200}") from None
 
 
 def worker(
-    target: Annotated[str | None, typer.Argument(metavar="[APP]", help="The app, an EchoMQ, as in tasks:mq.")] = None,
+    target: Annotated[
+        str | None, typer.Argument(metavar="[APP]", help="The EchoMQ app whose jobs to run, such as tasks:mq.")
+    ] = None,
     concurrency: Annotated[
         Any,
         typer.Option(
@@ -42,8 +44,8 @@ def worker(
             "-c",
             parser=_concurrency,
             metavar="N|auto[:MAX]",
-            help="Jobs that run at once, over all queues. With auto it varies from 10 to MAX, by default 200, or "
-            "25 if Django has a database without a connection pool.",
+            help="The number of jobs to run at once, across all queues. With auto, it varies between 10 and MAX. MAX "
+            "defaults to 200, or 25 if Django has a database without a connection pool.",
         ),
     ] = 10,
     queue: Annotated[
@@ -52,15 +54,21 @@ def worker(
             "--queue",
             "-q",
             metavar="NAME[=WEIGHT]",
-            help="Serve this queue, with this share of the concurrency; may be repeated. Default: all, equally.",
+            help="Serve this queue. WEIGHT sets its share of the concurrency. May be repeated. Default: all queues, "
+            "with equal weights.",
         ),
     ] = None,
     strict: Annotated[
-        bool, typer.Option("--strict", help="Serve a --queue only while those before it have nothing to claim.")
+        bool,
+        typer.Option("--strict", help="Serve each --queue only when the queues listed before it have no jobs ready."),
     ] = False,
     no_claim_ahead: Annotated[
         bool,
-        typer.Option("--no-claim-ahead", help="Claim only for free slots, even if they then wait for the server."),
+        typer.Option(
+            "--no-claim-ahead",
+            help="Claim a job only when a slot is free. By default, short jobs are claimed just ahead of time so that "
+            "slots do not wait for the server.",
+        ),
     ] = False,
     processes: Annotated[
         int,
@@ -69,7 +77,7 @@ def worker(
             "-p",
             parser=integer(1, 1_000),
             metavar="N",
-            help="Worker processes, each with its own --concurrency; one that dies is replaced.",
+            help="The number of worker processes, each with its own --concurrency. A process that dies is replaced.",
         ),
     ] = 1,
     pool: Annotated[
@@ -78,12 +86,13 @@ def worker(
             "--pool",
             parser=integer(1, 100_000),
             metavar="N",
-            help="Processes per worker for jobs with process=True. Default: one per usable CPU, at most --concurrency.",
+            help="The number of processes per worker for jobs with process=True. Default: one per usable CPU, at most "
+            "--concurrency.",
         ),
     ] = None,
     warm: Annotated[
         bool,
-        typer.Option("--warm", help="Claim nothing until every process of the --pool has built its dependencies."),
+        typer.Option("--warm", help="Do not claim jobs until every --pool process has set up its dependencies."),
     ] = False,
     preload: Annotated[
         bool,
@@ -102,33 +111,38 @@ def worker(
     max_rss: Annotated[
         int | None,
         typer.Option(
-            parser=size, metavar="SIZE", help="Replace a worker process with more memory than this: 512M, 2G."
+            parser=size,
+            metavar="SIZE",
+            help="Replace a worker process once it uses more memory than this, such as 512M or 2G.",
         ),
     ] = None,
     reload: Annotated[
         bool,
-        typer.Option("--reload", help="For development: restart when a Python file under this folder changes."),
+        typer.Option(
+            "--reload", help="Restart when a Python file under the current folder changes. Intended for development."
+        ),
     ] = False,
     grace: Annotated[
         float,
         typer.Option(parser=seconds(0), metavar="SECONDS", help="How long active jobs get to finish at shutdown."),
     ] = 30.0,
     url: Annotated[
-        str | None, typer.Option(metavar="URL", help="The server, instead of the one that the app names.")
+        str | None, typer.Option(metavar="URL", help="The server to connect to. Default: the app's server.")
     ] = None,
     wire: WireText = None,
     log_level: Annotated[
         Level | None,
         typer.Option(
             metavar="|".join(level.value for level in Level),
-            help="How much to log on stderr; info is one line per job. Default: info, or the app's own set-up.",
+            help="How much to log to stderr. At info, each job logs one line. Default: info, unless the app configures "
+            "logging.",
         ),
     ] = None,
     log_format: Annotated[
         Format | None,
         typer.Option(
             metavar="|".join(choice.value for choice in Format),
-            help="Log text, or one JSON object per line. Default: text, or the app's own set-up.",
+            help="Log text, or one JSON object per line. Default: text, unless the app configures logging.",
         ),
     ] = None,
     log_payloads: Annotated[
@@ -146,15 +160,18 @@ def worker(
 
     On SIGTERM or SIGINT it stops claiming jobs and gives active jobs --grace seconds to finish. Any that remain go back
     to the queue without using up an attempt. Shutdown hooks and atexit functions run before it exits. A second signal
-    skips the wait, and leaves those two seconds. While it is still connecting, one signal stops it at once.
+    skips the wait, and gives the hooks and atexit functions two seconds. While the worker is still connecting, one
+    signal stops it immediately.
 
-    If functions that outlast their timeout hold every slot, it starts itself anew, under the same process id.
+    If every slot is held by a function that is still running after its timeout, the worker restarts itself with the
+    same process id.
 
     With --processes, --max-jobs, --max-rss or --reload, a supervisor forwards signals to the workers and restarts any
     that die, with backoff. SIGHUP replaces the workers one at a time.
 
-    Exit codes: 0 stopped (even while connecting) or burst finished; 1 refused by the server, no server for a burst
-    (other workers wait for it), a failed first load with --warm, or a worker had to be killed; 2 invalid arguments.
+    Exit codes: 0 stopped (even while connecting) or burst finished; 1 the server refused the worker, the server is
+    unreachable with --burst (otherwise the worker waits for it), the first load failed with --warm, or a worker had to
+    be killed; 2 invalid arguments.
 
     \b
     Examples:
@@ -205,11 +222,12 @@ def worker(
             prune_schedules=prune_schedules,
         )
         if burst and reload:
-            raise InvalidInputError("--burst ends when nothing is left and --reload never ends: leave one of them out")
-        if preload and reload:
             raise InvalidInputError(
-                "--preload imports the app once and --reload at every change: leave one of them out"
+                "--burst and --reload cannot be combined: --burst exits when no job is ready, but --reload keeps "
+                "running"
             )
+        if preload and reload:
+            raise InvalidInputError("--preload and --reload cannot be combined: --preload imports the app only once")
         # A stuck worker restarts itself with `exec`. On a platform without `exec`, run even a single worker under a
         # supervisor, which can replace it.
         if processes > 1 or reload or max_jobs is not None or max_rss is not None or not system.CAN_EXEC:
@@ -242,10 +260,10 @@ def _queues(args: list[str]) -> dict[str, int]:
             name, weight = word, "1"
         if not (weight.isascii() and weight.isdigit()):
             raise InvalidInputError(
-                f"--queue {word!r:.200}: {weight!r:.100} is not a weight; use a whole number, 1 or more"
+                f"--queue {word!r:.200}: the weight must be a whole number of 1 or more, not {weight!r:.100}"
             )
         if name in out:
-            raise InvalidInputError(f"--queue {word!r:.200}: {name!r:.200} is named twice; name it once")
+            raise InvalidInputError(f"--queue {word!r:.200}: queue {name!r:.200} is listed twice; list it only once")
         out[name] = int(weight[:10])
     return out
 
@@ -253,12 +271,13 @@ def _queues(args: list[str]) -> dict[str, int]:
 def _check_strict(shares: dict[str, int] | None) -> None:
     if shares is None:
         raise InvalidInputError(
-            "--strict serves queues in the order in which they are named: give --queue NAME for each in the order"
+            "--strict serves queues in the order in which they are listed: pass --queue NAME for each queue, most "
+            "important first"
         )
     for name, weight in shares.items():
         if weight != 1:
             raise InvalidInputError(
-                f"--strict goes by the order of the queues, not by weights: write --queue {name:.200}, or leave out "
+                f"--strict cannot be combined with queue weights: pass --queue {name:.200} without a weight, or omit "
                 "--strict"
             )
 
@@ -267,4 +286,6 @@ def _seconds(grace: float) -> timedelta:
     try:
         return timedelta(seconds=grace)
     except (ValueError, OverflowError):
-        raise InvalidInputError(f"--grace is {grace}; a number of seconds, 0 or more, is allowed") from None
+        raise InvalidInputError(
+            f"--grace must be a number of seconds from 0 to {timedelta.max.days * 86_400:,}, not {grace}"
+        ) from None

@@ -20,7 +20,10 @@ HEADINGS: Final = ("worker", "host", ">pid", "queues", ">active", ">up for", ">s
 
 def workers(
     queue: Annotated[
-        str | None, typer.Argument(metavar="QUEUE", help="One queue.", show_default=False, callback=queue_name)
+        str | None,
+        typer.Argument(
+            metavar="QUEUE", help="List only the workers of this queue.", show_default=False, callback=queue_name
+        ),
     ] = None,
     url: Url = None,
     fence: Fence = None,
@@ -29,9 +32,9 @@ def workers(
 ) -> None:
     """List workers and their last heartbeats.
 
-    A worker counts as silent after 15 seconds without a heartbeat, and drops off the list after five minutes.
-    Clients that send no heartbeats, such as your own claim loops, are not listed.
-    The last lines say what older workers leave out, and if the live workers have different versions of EchoMQ.
+    A worker counts as silent after 15 seconds without a heartbeat, and drops off the list after five minutes. Clients
+    that send no heartbeats, such as your own claim loops, are not listed. Notes below the table list the features that
+    older workers do not support, and say whether the live workers run different versions of EchoMQ.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
 

@@ -98,7 +98,7 @@ class RecordWriter:
         """Append a record, raising `OSError` on a short write."""
         line = msgspec.json.encode(record) + b"\n"
         if os.write(self._handle, line) != len(line):
-            raise OSError(errno.ENOSPC, "a record of the demo was cut short")
+            raise OSError(errno.ENOSPC, "could not write a complete record to the demo's record file")
 
     def close(self) -> None:
         os.close(self._handle)

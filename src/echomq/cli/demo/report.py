@@ -211,29 +211,29 @@ class DemoReport(msgspec.Struct, frozen=True):
         return msgspec.json.encode(self).decode()
 
     def lines(self) -> Iterator[str]:
-        yield f"{self.files:,} files ({self.bytes / 2**20:,.1f} MiB) below {self.folder}"
+        yield f"{self.files:,} files ({self.bytes / 2**20:,.1f} MiB) under {self.folder}"
         yield f"  hashed exactly once        {self.hashed_once:,}"
-        yield f"  hashes compared, all equal {self.compared - len(self.differing):,} of {self.compared:,}"
+        yield f"  hashes verified            {self.compared - len(self.differing):,} of {self.compared:,}"
         yield f"  jobs done                  {self.jobs.done:,}, {self.jobs_per_second:,.0f} a second on average"
-        yield f"  failed and tried again     {self.jobs.failures:,} failures"
+        yield f"  failed attempts            {self.jobs.failures:,}"
         yield f"  snoozed                    {self.jobs.snoozes:,}"
-        yield f"  occurrences, one a second  {self.jobs.occurrences:,}"
+        yield f"  schedule runs (1 a second) {self.jobs.occurrences:,}"
         yield f"  dead                       {len(self.morgue):,}"
         for dead in self.morgue[:FEW]:
             yield f"    {dead.job}, {dead.failures} failures: {printable_path(dead.error)}"
         if late := self.lateness_ms:
             when = f"{late.median} ms late (median), {late.worst} ms at worst"
-            yield f"  timed jobs                 {late.jobs:,}, {when}"
+            yield f"  scheduled jobs             {late.jobs:,}, {when}"
         if self.links or self.special:
             yield f"  skipped                    {self.links:,} links, {self.special:,} pipes, sockets and devices"
         for heading, names in (
-            ("skipped, the server's own folder", self.left_out),
+            ("skipped (the server's data folder)", self.left_out),
             ("unreadable", self.unreadable),
-            ("gone before it was hashed", self.vanished),
-            ("changed before it was hashed", self.changed),
+            ("removed before hashing", self.vanished),
+            ("changed before hashing", self.changed),
             ("NOT HASHED", self.missing),
             ("HASHED MORE THAN ONCE", self.repeated),
-            ("HASHED WRONG", self.differing),
+            ("WRONG HASH", self.differing),
         ):
             if names:
                 yield f"  {heading}: {len(names):,}"
@@ -261,7 +261,10 @@ def sum_up(listing: Listing, check: DemoCheck, ended: Ended) -> DemoReport:
         *_if(differing, f"{len(differing):,} hashes are wrong"),
         *_if(ended.dead != 1, f"{ended.dead} jobs are dead instead of 1"),
         *_if(ended.left, f"{ended.left:,} jobs were left in the queue"),
-        *_if(ended.done != expected, f"the server counts {ended.done:,} jobs done, the jobs themselves {expected:,}"),
+        *_if(
+            ended.done != expected,
+            f"the server counted {ended.done:,} completed jobs, but the jobs recorded {expected:,}",
+        ),
         *_if(check.runs[RecordKind.SNOOZED] != 1, f"{check.runs[RecordKind.SNOOZED]} snoozes instead of 1"),
         *_if(not check.runs[RecordKind.TICK], "the schedule never fired"),
     ]

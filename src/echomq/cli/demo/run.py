@@ -147,7 +147,7 @@ class _Run:
                 moved, moved_s, idle = self.check.moved, time.monotonic(), False
             idle = idle or not counts.active
             if idle and time.monotonic() - moved_s > STALL_S:
-                raise _GivenUp(f"nothing has moved for {STALL_S:.0f} seconds")
+                raise _GivenUp(f"no job has made progress for {STALL_S:.0f} seconds")
             time.sleep(POLL_S)  # the worker is another process, so poll
 
     def _poll(self) -> Counts:
