@@ -21,12 +21,15 @@ __all__ = ["echomq", "echomq_app", "echomq_eager", "echomq_server"]
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the settings that name the app and, optionally, a server."""
-    parser.addini("echomq_app", "the EchoMQ under test, MODULE:OBJECT as in tasks:mq")
+    parser.addini("echomq_app", "the EchoMQ app under test, as MODULE:OBJECT (for example, tasks:mq)")
     parser.addini(
-        "echomq_url", "a server for the tests, where each has queues of its own; a throwaway one unless given"
+        "echomq_url",
+        "the URL of a server for the tests, on which each test gets its own queues (default: a temporary server)",
     )
     group = parser.getgroup("echomq", "EchoMQ")
-    group.addoption("--echomq-url", metavar="URL", help="a server for the tests, in the place of a throwaway one")
+    group.addoption(
+        "--echomq-url", metavar="URL", help="run the tests on the server at this URL instead of a temporary one"
+    )
 
 
 @pytest.fixture(scope="session")
@@ -50,8 +53,8 @@ def echomq_app(pytestconfig: pytest.Config) -> EchoMQ:
     target: str = pytestconfig.getini("echomq_app")
     if not target:
         pytest.fail(
-            "which EchoMQ is under test? set echomq_app = tasks:mq in pytest's settings, or define a fixture "
-            "echomq_app in conftest.py that returns it",
+            "no EchoMQ app is configured for the tests: set echomq_app = tasks:mq in pytest's settings, or define a "
+            "fixture echomq_app in conftest.py that returns it",
             pytrace=False,
         )
     try:

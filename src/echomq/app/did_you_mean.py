@@ -13,7 +13,7 @@ def nearest(name: str, known: Iterable[str]) -> str:
     """List the known names closest to `name`, for an error message. Only the start of a long name is compared."""
     names = sorted(known)
     close = get_close_matches(name[:MAX_CHARS], names, n=3, cutoff=0.5)
-    return ", ".join(f"'{printable(candidate)}'" for candidate in close or names[:6]) or "none at all"
+    return ", ".join(f"'{printable(candidate)}'" for candidate in close or names[:6]) or "none"
 
 
 def check_keywords(
@@ -26,7 +26,7 @@ def check_keywords(
     for keyword in given:
         if keyword not in known:
             near = get_close_matches(keyword[:MAX_CHARS], known, n=1)
-            hint = f"did you mean {near[0]}?" if near else f"it takes {', '.join(known)}"
+            hint = f"did you mean {near[0]}?" if near else f"valid keywords are {', '.join(known)}"
             hint = (hints or {}).get(keyword, hint)
             # If these are job or send options, the unknown keyword may come from another queue library.
             if "max_attempts" in known:

@@ -45,7 +45,9 @@ class _RootHandlers(list[logging.Handler]):
             if not self._default.has_format:
                 self.is_configured = True
                 return 0
-            log.warning("logging.basicConfig in a startup hook has no effect; leave out --log-format to use it")
+            log.warning(
+                "logging.basicConfig in a startup hook has no effect; remove --log-format to let it take effect"
+            )
         return super().__len__()
 
 

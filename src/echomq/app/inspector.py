@@ -447,7 +447,11 @@ def _queues(mq: Client, queue: str | None) -> Plan[Sequence[str]]:
 def _warn_of_unread(unfinished: Sequence[str], groups: Sequence[FailureInfo | WaitInfo], scan: int) -> None:
     """Log the queues that were not read to the end, and have no group whose `at_least` would say so."""
     for queue in sorted(set(unfinished) - {group.queue for group in groups}):
-        _log.warning("found none among %s of queue %s, but it has more: raise scan=", counted(scan, "job"), queue)
+        _log.warning(
+            "found no match after scanning %s of queue %s, which has more jobs; increase scan= to search further",
+            counted(scan, "job"),
+            queue,
+        )
 
 
 def _lanes(queues: Sequence[str]) -> Plan[list[LaneInfo]]:

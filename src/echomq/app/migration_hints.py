@@ -9,7 +9,7 @@ ON_APPS: Final = {
     "task actor": "decorate the function with @mq.job",
     "enqueue enqueue_job send_task": "decorate the function with @mq.job, and call its enqueue(...)",
     "AsyncResult fetch_job": "write mq.handle(job_id)",
-    "conf config_from_object": "give settings to EchoMQ(...) and @mq.job(...)",
+    "conf config_from_object": "pass settings to EchoMQ(...) and @mq.job(...)",
     "autodiscover_tasks": "import the modules that define the jobs",
     "add_periodic_task": "write @mq.job(schedule=Every(hours=1))",
 }
@@ -20,7 +20,7 @@ ON_FUNCTIONS: Final = {
     "enqueue_at": "write .at(when).enqueue(...)",
     "si signature message": "bind arguments with .s(...)",
     "apply": "call it like any function",
-    "retry": "write raise Retry() in the job",
+    "retry": "raise Retry() in the job",
     "AsyncResult": "write .handle(job_id)",
 }
 ON_CALLS: Final = {"delay apply_async": "send it with .enqueue()"}
@@ -31,16 +31,16 @@ ON_HANDLES: Final = {
     "task_id job_id message_id": "write job.id",
 }
 _KEYWORDS: Final = {
-    "max_retries retries retry max_tries": "write max_attempts, which counts the first attempt too",
+    "max_retries retries retry max_tries": "use max_attempts, which counts the first attempt too",
     "countdown delay _defer_by": "write .after(seconds).enqueue(...)",
     "eta _defer_until": "write .at(when).enqueue(...)",
     "bind": "call current_job() in the job",
     "autoretry_for": "write @mq.job(retry_on=...)",
     "default_retry_delay retry_backoff min_backoff": "write @mq.job(backoff=seconds)",
-    "time_limit soft_time_limit job_timeout": "write timeout, in seconds",
-    "ignore_result store_results keep_result": "write result_ttl, in seconds; 0 keeps no result",
-    "acks_late": "leave it out, since a job always stays on the server until it has ended",
-    "rate_limit": "write lane='name', lane_rate='10/s' in @mq.job(...), which holds across all workers",
+    "time_limit soft_time_limit job_timeout": "use timeout, in seconds",
+    "ignore_result store_results keep_result": "use result_ttl, in seconds; 0 keeps no result",
+    "acks_late": "remove it, because a job always stays on the server until it has finished",
+    "rate_limit": "write lane='name', lane_rate='10/s' in @mq.job(...), which applies across all workers",
 }
 
 

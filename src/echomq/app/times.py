@@ -45,7 +45,8 @@ _KEYWORDS: Final = tuple(SpanDict.__annotations__)
 _NO_PARTS: Final = SpanDict()
 _CALENDAR_UNITS: Final = {"month": "0 0 1 * *", "quarter": "0 0 1 */3 *", "year": "0 0 1 1 *"}
 UNIT_HINTS: Final = {
-    word: f'{unit}s differ in length: write cron("{line}") for each {unit}, at(...) for a date, or count in days='
+    word: f'{unit}s differ in length: use cron("{line}") to run every {unit}, at(...) for a date, or days= for a fixed '
+    "duration"
     for unit, line in _CALENDAR_UNITS.items()
     for word in (unit, f"{unit}s")
 }
@@ -67,11 +68,11 @@ def unix_ms(what: str, when: datetime) -> int:
             f"{what} takes an aware datetime, not {type(when).__name__}: {when!r:.200}; {_instant_hint(what, when)}"
         )
     if type(when).__name__ == "NaTType":
-        raise InvalidInputError(f"{what} got pandas.NaT, a missing time: give it an aware datetime")
+        raise InvalidInputError(f"{what} got pandas.NaT (a missing time): pass an aware datetime")
     if when.utcoffset() is None:
         raise InvalidInputError(
-            f"{what} takes an aware datetime, and {when!r} is naive: give it its zone, "
-            "as in datetime.now(UTC) or when.replace(tzinfo=ZoneInfo('Europe/Berlin'))"
+            f"{what} takes an aware datetime, but {when!r} is naive: add a time zone, as in datetime.now(UTC) or "
+            "when.replace(tzinfo=ZoneInfo('Europe/Berlin'))"
         )
     if (localize := getattr(when.tzinfo, "localize", None)) and when.tzname() == "LMT":
         # When passed as `tzinfo=`, a pytz zone uses its 19th-century offset, such as +00:53 for Berlin.
@@ -81,11 +82,11 @@ def unix_ms(what: str, when: datetime) -> int:
 
 def _instant_hint(what: str, given: object) -> str:
     if isinstance(given, str):
-        return "read a text with its zone, as in datetime.fromisoformat('2026-12-24T18:00Z')"
+        return "parse the string, including its time zone, as in datetime.fromisoformat('2026-12-24T18:00Z')"
     if isinstance(given, date):
-        return f"give it a time and a zone, as in datetime({given.year}, {given.month}, {given.day}, 9, tzinfo=UTC)"
-    span = f"for a span of time use {'after(...)' if what == 'at' else 'datetime.now(UTC) + timedelta(...)'}"
-    return f"{span}, for Unix time datetime.fromtimestamp(..., UTC)" if isinstance(given, Real) else span
+        return f"add a time and a time zone, as in datetime({given.year}, {given.month}, {given.day}, 9, tzinfo=UTC)"
+    span = f"for a duration, use {'after(...)' if what == 'at' else 'datetime.now(UTC) + timedelta(...)'}"
+    return f"{span}; for a Unix timestamp, use datetime.fromtimestamp(..., UTC)" if isinstance(given, Real) else span
 
 
 def duration(what: str, span: Seconds | None, parts: SpanDict = _NO_PARTS) -> timedelta:
@@ -94,7 +95,7 @@ def duration(what: str, span: Seconds | None, parts: SpanDict = _NO_PARTS) -> ti
     if span is None:
         return _check_maximum(what, _sum_of(what, parts))
     if parts:
-        raise InvalidInputError(f"{what} takes a span of time or keywords such as minutes=5, not both")
+        raise InvalidInputError(f"{what} takes either a duration or keywords such as minutes=5, not both")
     return _check_maximum(what, _as_timedelta(what, span))
 
 
@@ -109,35 +110,35 @@ def _as_timedelta(what: str, span: object) -> timedelta:
     try:
         return timedelta(seconds=float(span))
     except (ValueError, OverflowError):
-        raise InvalidInputError(f"{what} must be a finite span of time, not {span!r:.200} seconds") from None
+        raise InvalidInputError(f"{what} must be a finite duration, not {span!r:.200} seconds") from None
 
 
 def _span_hint(what: str, given: object) -> str:
     if what == "after" and isinstance(given, date):
-        return "; for an instant use at(...)"
+        return "; for a point in time, use at(...)"
     if what in ("after", "every") and isinstance(given, str):
-        return "; give a cron line to cron(...)" if "*" in given or "@" in given else f"; write {what}(minutes=5)"
+        return "; for a cron line, use cron(...)" if "*" in given or "@" in given else f"; write {what}(minutes=5)"
     return ""
 
 
 def _sum_of(what: str, parts: SpanDict) -> timedelta:
     if not parts:
-        raise InvalidInputError(f"{what} needs a span of time, as in {what}(minutes=5) or {what}(timedelta(minutes=5))")
+        raise InvalidInputError(f"{what} needs a duration, as in {what}(minutes=5) or {what}(timedelta(minutes=5))")
     given = ", ".join(f"{unit}={value!r:.200}" for unit, value in parts.items())
     if any(isinstance(value, bool) for value in parts.values()):
-        raise InvalidInputError(f"{what}({given}) is not a span of time: give it numbers, not True or False")
+        raise InvalidInputError(f"{what}({given}) is not a valid duration: pass numbers, not True or False")
     try:
         numbers: dict[str, Any] = {unit: float(n) if isinstance(n, Real) else n for unit, n in parts.items()}
         return timedelta(**numbers)
     except (TypeError, ValueError, OverflowError) as error:
-        raise InvalidInputError(f"{what}({given}) is not a span of time: {error}") from None
+        raise InvalidInputError(f"{what}({given}) is not a valid duration: {error}") from None
 
 
 def span_ms(what: str, delta: Seconds | None, parts: SpanDict = _NO_PARTS) -> int:
     """Convert a positive duration to ms, rounded up."""
     span = duration(what, delta, parts)
     if span <= _ZERO:
-        raise InvalidInputError(f"{what} needs a span of time above zero, not {_as_seconds(span)}")
+        raise InvalidInputError(f"{what} needs a positive duration, not {_as_seconds(span)}")
     return _ceil_ms(span)
 
 
@@ -160,7 +161,7 @@ def period_ms(what: str, delta: Seconds | None, parts: SpanDict = _NO_PARTS) -> 
     """Convert a positive period to ms. Fractions are rejected, because a rounded period would drift."""
     span = duration(what, delta, parts)
     if span <= _ZERO:
-        raise InvalidInputError(f"{what} needs a period above zero, not {_as_seconds(span)}")
+        raise InvalidInputError(f"{what} needs a positive period, not {_as_seconds(span)}")
     if span % MS:
         raise InvalidInputError(f"{what} needs a whole number of milliseconds, not {_as_seconds(span)}")
     return span // MS
@@ -182,7 +183,7 @@ def _ceil_ms(span: timedelta) -> int:
 
 def _check_maximum(what: str, span: timedelta) -> timedelta:
     if span > _MAX_SPAN:
-        raise InvalidInputError(f"{what} is {_as_seconds(span)}; at most {MAX_SPAN_MS} ms are allowed")
+        raise InvalidInputError(f"{what} is {_as_seconds(span)}; the maximum is {MAX_SPAN_MS} ms")
     return span
 
 

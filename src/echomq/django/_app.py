@@ -29,7 +29,7 @@ def _create() -> EchoMQ:
     queues: list[str] = []
     for given in (ENTRY.get("QUEUES", ["default"] if ENTRY else []), OPTIONS.app.get("queues", [])):
         if isinstance(given, str):
-            raise misconfigured(ALIAS, f"the queues must be a list of names, not a text; write [{given!r:.200}]")
+            raise misconfigured(ALIAS, f"the queues must be a list of names, not a string; write [{given!r:.200}]")
         queues += given
     options: dict[str, Any] = {"keep_info": True, **OPTIONS.app, "queues": queues}
     try:

@@ -68,8 +68,8 @@ class Backend(BaseTaskBackend):
         self._options = options_of(alias, params)
         if self._options.app != OPTIONS.app:
             why = (
-                "its OPTIONS are not those from which echomq.django.mq was made when the process started; to use "
-                "another server in a test, write `with mq.testing():`"
+                "OPTIONS differ from those that echomq.django.mq was created with at startup; to use another server "
+                "in a test, write `with mq.testing():`"
             )
             if ALIAS is None and type(self) is not Backend:
                 why += "; the module of a subclass must import echomq.django before the project's own modules"
@@ -95,7 +95,10 @@ class Backend(BaseTaskBackend):
         db, has_outbox = connections[DEFAULT_DB_ALIAS], self._options.outbox
         waits = self._options.enqueue_on_commit and db.in_atomic_block
         if waits and not db.settings_dict["AUTOCOMMIT"]:
-            why = 'without AUTOCOMMIT, Django tells of no commit: turn it on, or set "enqueue_on_commit": False'
+            why = (
+                "tasks cannot be sent on commit while the database's AUTOCOMMIT is off: turn it on, or set "
+                '"enqueue_on_commit": False'
+            )
             raise misconfigured(self.alias, why)
         if self._options.enqueue_on_commit and not (waits or has_outbox or _autocommits(db)):
             _warn_once_of_manual_commits()
@@ -168,7 +171,10 @@ class Backend(BaseTaskBackend):
         """Report an error if `echomq.django` is not in `INSTALLED_APPS`. That app registers the other checks."""
         if apps.is_installed("echomq.django"):
             return []
-        why = f"TASKS[{self.alias!r}] uses EchoMQ, but without its app no worker finds the tasks."
+        why = (
+            f"TASKS[{self.alias!r}] uses EchoMQ, but its Django app is not installed, so workers will not find the "
+            "tasks."
+        )
         return [checks.Error(why, hint='Add "echomq.django" to INSTALLED_APPS.', id="echomq.E001")]
 
 
@@ -180,6 +186,6 @@ def _autocommits(db: BaseDatabaseWrapper) -> bool:
 @cache
 def _warn_once_of_manual_commits() -> None:
     logging.getLogger("echomq").warning(
-        "autocommit is off, so tasks are sent at once, and a rollback does not take them back: "
-        "call enqueue() after commit(), or turn autocommit on and use transaction.atomic()"
+        "autocommit is off, so tasks are sent at once, and a rollback does not undo the send: call enqueue() after "
+        "commit(), or turn autocommit on and use transaction.atomic()"
     )

@@ -18,8 +18,9 @@ def check_connections(**_: Any) -> list[checks.CheckMessage]:
     """Warn about persistent database connections that are reused without a health check."""
     return [
         checks.Warning(
-            f"DATABASES[{alias!r}] keeps connections open, so each of them fails a job after the database restarts.",
-            hint='Set "CONN_HEALTH_CHECKS": True there.',
+            f"DATABASES[{alias!r}] keeps connections open, so after a database restart each stale connection will "
+            "make a job fail.",
+            hint='Set "CONN_HEALTH_CHECKS": True for that database.',
             id="echomq.W001",
         )
         for alias, database in connections.settings.items()
@@ -34,13 +35,17 @@ def check_mask(**_: Any) -> list[checks.CheckMessage]:
     try:
         loaded_mask(ALIAS, OPTIONS.mask)
     except ImproperlyConfigured as error:
-        return [checks.Error(str(error), hint="Until it is mended, the admin shows no dashboard.", id="echomq.E002")]
+        return [
+            checks.Error(
+                str(error), hint="The admin will not show the dashboard until this is fixed.", id="echomq.E002"
+            )
+        ]
     return []
 
 
 def check_modules(**_: Any) -> list[checks.CheckMessage]:
     """Warn about `tasks` modules that were skipped because they could not be imported."""
-    hint = "If it is for another job queue, add this warning to SILENCED_SYSTEM_CHECKS."
+    hint = "If the module belongs to another job queue, add this warning to SILENCED_SYSTEM_CHECKS."
     return [
         checks.Warning(f"{name} cannot be imported, so EchoMQ skips it: {error}", hint=hint, id="echomq.W002")
         for name, error in skipped.items()
@@ -51,8 +56,8 @@ def check_options(**_: Any) -> list[checks.CheckMessage]:
     """Warn about keys that are directly in the `TASKS` entry instead of in its `OPTIONS`."""
     return [
         checks.Warning(
-            f"TASKS[{ALIAS!r}] has {word!r} beside its OPTIONS, where it does nothing.",
-            hint=f'Put it in "OPTIONS". The nearest options are {near}.',
+            f"TASKS[{ALIAS!r}] has {word!r} outside its OPTIONS, where it has no effect.",
+            hint=f'Move it into "OPTIONS". The closest option names are {near}.',
             id="echomq.W003",
         )
         for word, near in misplaced(ENTRY).items()

@@ -47,7 +47,7 @@ def import_module_of(job_name: str) -> None:
         _import(name)
     except (Exception, SystemExit) as error:
         if not (isinstance(error, ModuleNotFoundError) and f"{name}.".startswith(f"{error.name}.")):
-            log.exception("%s cannot be imported, so its jobs are unknown here", name)
+            log.exception("could not import %s, so its jobs are unknown to this process", name)
 
 
 def _import(name: str) -> None:

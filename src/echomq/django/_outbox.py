@@ -44,12 +44,12 @@ _DEFAULT_SEARCH_PATH: Final = (
 )
 
 _SEARCH_PATH: Final = (
-    "a changed search_path has put a job into a table where workers may not look: "
-    "keep echomq_outbox only in the schema that a new connection finds, as an app of SHARED_APPS in django-tenants"
+    "search_path was changed, so a job was written to a table that workers may not read: keep echomq_outbox only in "
+    "the schema that new connections use (with django-tenants, list the app in SHARED_APPS)"
 )
 _MANUAL: Final = (
-    "after set_autocommit(False), jobs may wait for a worker to send them, and flush() or a savepoint on SQLite "
-    "can let out what you then roll back: leave autocommit on and use transaction.atomic()"
+    "after set_autocommit(False), jobs may wait for a worker to send them, and flush() or a savepoint on SQLite can "
+    "send jobs that you later roll back: leave autocommit on and use transaction.atomic()"
 )
 
 
@@ -113,7 +113,7 @@ def add(connection: BaseDatabaseWrapper, call: CallOrFlow[R]) -> Job[R]:
     _check_is_on()
     db = _database("add", connection)
     if db.alias != DEFAULT_DB_ALIAS:
-        raise InvalidInputError(f"the outbox is in the default database, where workers look; not in {db.alias!r}")
+        raise InvalidInputError(f"the outbox must use the default database, which workers read, not {db.alias!r}")
     job, text, is_new = _relay.row_of(call)
     _write(db, _INSERT if is_new else _INSERT + _IF_NEW, job.id, text, _now(db))
     # With manual transaction management, `on_commit` callbacks don't run, so leave the job in the outbox.
@@ -135,7 +135,9 @@ def once(connection: BaseDatabaseWrapper, key: str) -> bool:
     """
     db = _database("once", connection)
     if not db.in_atomic_block:
-        raise InvalidInputError("once would commit its key before the work: put both in `with transaction.atomic():`")
+        raise InvalidInputError(
+            "once() would commit its key before the work is done: put both inside `with transaction.atomic():`"
+        )
     _warn_if_manual(db)
     return _execute(db, _INSERT_KEY + _IF_NEW, once_key(key), _now(db)) > 0
 
@@ -147,7 +149,9 @@ def flush() -> int:
     """
     _check_is_on()
     if connections[DEFAULT_DB_ALIAS].in_atomic_block and mq.backend.test is None:
-        raise InvalidInputError("flush would send jobs that may yet be rolled back: call it outside the atomic block")
+        raise InvalidInputError(
+            "flush() would send jobs that may still be rolled back: call it outside the atomic block"
+        )
     _warn_if_manual(connections[DEFAULT_DB_ALIAS])
     return _relay.flush(_rows)
 
@@ -168,14 +172,17 @@ def turn_on() -> None:
         raise misconfigured(ALIAS, error) from None
     if not db.settings_dict["AUTOCOMMIT"]:
         raise misconfigured(
-            ALIAS, "the outbox learns of commits from Django: leave the default database's AUTOCOMMIT on"
+            ALIAS, "the outbox relies on Django's commit hooks: turn on AUTOCOMMIT for the default database"
         )
     mq.internal_periodic_tasks.append(partial(_relay.sweep, _rows))
 
 
 def _check_is_on() -> None:
     if not OPTIONS.outbox:
-        raise misconfigured(ALIAS or "default", 'no worker looks into the outbox: set "outbox": True in its OPTIONS')
+        raise misconfigured(
+            ALIAS or "default",
+            'the outbox is not enabled, so no worker would send its jobs: set "outbox": True in OPTIONS',
+        )
 
 
 def _write(db: BaseDatabaseWrapper, insert: str, *values: Any) -> None:
@@ -209,7 +216,9 @@ def _send_from(added: _Added | None) -> None:
 def _database(method: str, connection: BaseDatabaseWrapper) -> BaseDatabaseWrapper:
     given: object = connection
     if not isinstance(given, BaseDatabaseWrapper | ConnectionProxy):
-        raise InvalidInputError(f"{method} takes django.db.connection first, not {type(given).__name__}")
+        raise InvalidInputError(
+            f"{method}() takes django.db.connection as its first argument, not {type(given).__name__}"
+        )
     check_database(connection.vendor)
     return connections[connection.alias] if isinstance(given, ConnectionProxy) else connection
 

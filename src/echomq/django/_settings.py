@@ -41,8 +41,8 @@ def own_entry() -> tuple[str | None, Mapping[str, Any]]:
     aliases = [alias for alias, entry in tasks.items() if entry.get("BACKEND") == BACKEND]
     if len(aliases) > 1:
         raise ImproperlyConfigured(
-            f"TASKS uses {BACKEND} for {' and '.join(map(repr, aliases))}, but a project has one EchoMQ: keep one "
-            "alias, and list all queues in its QUEUES"
+            f"TASKS uses {BACKEND} for {' and '.join(map(repr, aliases))}, but a project can have only one EchoMQ "
+            "backend: keep one alias, and list all queues in its QUEUES"
         )
     aliases = aliases or [alias for alias, entry in tasks.items() if _is_subclass(str(entry.get("BACKEND")))]
     return (aliases[0], tasks[aliases[0]]) if aliases else (None, {})
@@ -69,11 +69,15 @@ def options_of(alias: str | None, entry: Mapping[str, Any]) -> Options:
         given = {word: value for word, value in given.items() if word in _KNOWN}
     for word, value in given.items():
         if word not in _KNOWN:
-            raise misconfigured(alias, f"there is no option {word!r}; nearest: {nearest(str(word).lower(), _KNOWN)}")
+            raise misconfigured(alias, f"unknown option {word!r}; nearest: {nearest(str(word).lower(), _KNOWN)}")
         if word in _SWITCHES and not isinstance(value, bool):
             raise misconfigured(alias, f"{word} must be True or False, not {value!r:.200}")
     if given["outbox"] and not given["enqueue_on_commit"]:
-        raise misconfigured(alias, "the outbox sends after the commit: leave out either it or enqueue_on_commit")
+        raise misconfigured(
+            alias,
+            '"outbox": True conflicts with "enqueue_on_commit": False, because the outbox always sends after the '
+            "commit: remove one of them",
+        )
     switches = {word: given.pop(word) for word in _SWITCHES}
     mask = given.pop("mask", None)
     return Options(given, mask=mask, **switches)
@@ -88,7 +92,7 @@ def loaded_mask(alias: str | None, given: object) -> Callable[[str, Any], object
     except Exception as error:  # importing the mask's module may raise anything
         raise misconfigured(alias, f"the mask {given!r:.200} cannot be imported: {error}") from error
     if not callable(mask) or inspect.iscoroutinefunction(mask) or not _takes_two(mask):
-        wanted = "a plain function of an argument's name and value, or its dotted path"
+        wanted = "a plain function that takes an argument's name and value, or the dotted path of one"
         raise misconfigured(alias, f"mask must be {wanted}, not {given!r:.200}")
     return cast("Callable[[str, Any], object]", mask)
 

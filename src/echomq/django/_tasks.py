@@ -49,7 +49,9 @@ class Task(_WithOptions):
     def _checked(self, result: base.TaskResult[..., Any]) -> base.TaskResult[..., Any]:
         if result.task.func != self.func:
             received = result.task.module_path
-            raise TaskResultMismatch(f"Task does not match: {result.id} is of {received}, not of {self.module_path}")
+            raise TaskResultMismatch(
+                f"Task does not match: {result.id} belongs to {received}, not to {self.module_path}"
+            )
         return result
 
 

@@ -58,12 +58,12 @@ class OpenTelemetry:
         histogram = partial(meter.create_histogram, unit="s", explicit_bucket_boundaries_advisory=_BUCKETS_S)
         self._runs = histogram("messaging.process.duration", description="How long an attempt took.")
         self._waits = histogram(
-            "messaging.echomq.wait.duration", description="From when a job was due to its first start."
+            "messaging.echomq.wait.duration", description="The time between a job becoming due and its first start."
         )
         self._sends = histogram("messaging.client.operation.duration", description="How long a send took.")
         counter = partial(meter.create_counter, unit="{message}")
-        self._sent = counter("messaging.client.sent.messages", description="Jobs that were sent, or tried to be.")
-        self._consumed = counter("messaging.client.consumed.messages", description="Runs that have begun.")
+        self._sent = counter("messaging.client.sent.messages", description="Jobs sent, including failed sends.")
+        self._consumed = counter("messaging.client.consumed.messages", description="Runs that have started.")
 
     def before_enqueue(self, sending: Sending) -> None:
         """Create a zero-length span for the job and store its context in `meta`, unless one is already there."""

@@ -231,7 +231,9 @@ class Relay:
         if job_id not in self._refused:
             self._refused.add(job_id)
             log.error(
-                "%s stays in echomq_outbox until it can be sent or you delete it: %s", job_id, _error_summary(error)
+                "could not send job %s; it will stay in echomq_outbox until it can be sent or you delete it: %s",
+                job_id,
+                _error_summary(error),
             )
 
     @contextmanager
@@ -241,7 +243,7 @@ class Relay:
         except Exception as error:  # noqa: BLE001  (of any database driver)
             if time.monotonic() >= self._remind_at:
                 self._remind_at = time.monotonic() + _WARNING_INTERVAL_S
-                log.warning("the outbox cannot be emptied now, and workers will try again: %s", _error_summary(error))
+                log.warning("could not send the jobs in the outbox; workers will try again: %s", _error_summary(error))
 
 
 def _report_new_id(job: Send, answer: Admitted, handle: Job[object] | None) -> None:
@@ -287,7 +289,7 @@ def check_database(kind: str) -> None:
 
 def once_key(key: str) -> str:
     """Validate and return a key that was passed to `once`."""
-    return new_name("the key of once", key, MAX_ONCE_KEY)
+    return new_name("the key passed to once()", key, MAX_ONCE_KEY)
 
 
 def forget_before(now: datetime, older_than: Seconds) -> datetime:

@@ -37,28 +37,28 @@ _Family: TypeAlias = type[GaugeMetricFamily | CounterMetricFamily]
 
 _BY_QUEUE: Final[tuple[tuple[_Family, str, str, Callable[[QueueOverview], float]], ...]] = (
     (GaugeMetricFamily, "claimable_jobs", "Pending jobs that may start now.", lambda q: q.claimable),
-    (GaugeMetricFamily, "demand_jobs", "Work that needs a worker: active, claimable or due.", lambda q: q.demand),
+    (GaugeMetricFamily, "demand_jobs", "Jobs that need a worker: active, claimable or due.", lambda q: q.demand),
     (
         GaugeMetricFamily,
         "blocked_lane_seconds",
-        "How long the oldest job behind a retry in an ordered lane has been due.",
+        "How long the oldest job that is blocked by a retry in an ordered lane has been due.",
         lambda q: max((q.age_ms(lanes) or 0 for lanes in q.blocked_lanes), default=0) / 1e3,
     ),
     (
         GaugeMetricFamily,
         "oldest_age_seconds",
-        "How long ago the oldest claimable job was due.",
+        "How long ago the oldest claimable job became due.",
         lambda q: (q.oldest_age_ms or 0) / 1e3,
     ),
     (GaugeMetricFamily, "late_seconds", "How long scheduled work has been overdue.", lambda q: q.late_ms / 1e3),
     (GaugeMetricFamily, "workers", "Live workers that serve the queue.", lambda q: q.seen.workers_alive),
     (GaugeMetricFamily, "paused", "1 while the queue is paused.", lambda q: q.seen.paused),
     (CounterMetricFamily, "completed_total", "Jobs that have completed.", lambda q: q.seen.completed),
-    (CounterMetricFamily, "deaths_total", "Jobs that have become dead.", lambda q: q.seen.failed),
+    (CounterMetricFamily, "deaths_total", "Jobs that have died.", lambda q: q.seen.failed),
     (
         CounterMetricFamily,
         "cancelled_total",
-        "Those of the deaths that were cancellations.",
+        "Jobs that were cancelled. They also count as deaths.",
         lambda q: q.seen.cancelled,
     ),
 )
@@ -96,7 +96,7 @@ class Collector(registry.Collector):
                     memory = conn.run(memory_by_primary())
         except EchoMQError as error:
             if not self._is_down:
-                log.warning("echomq_up is 0 until the server can be read: %s", error)
+                log.warning("could not read the server; reporting echomq_up as 0: %s", error)
             self._is_down = True
             return [_up(0)]
         self._is_down = False
@@ -115,7 +115,7 @@ class Collector(registry.Collector):
             raise EchoMQError(refusals[0][1])
         for queue, reason in refusals:
             if queue not in self._unreadable:
-                log.warning("queue %s is left out until it can be read: %s", queue, reason)
+                log.warning("could not read queue %s; omitting it from the metrics: %s", queue, reason)
         self._unreadable = {queue for queue, _ in refusals}
         found = dict((yield from together(map(_problems_of, queues))))
         found |= {queue: (QueueProblem.UNREADABLE,) for queue, _ in refusals}
@@ -154,7 +154,7 @@ def _up(value: int | None) -> Metric:
 
 
 def _memory(by_primary: Mapping[str, MemoryUse]) -> Metric:
-    meaning = "The share of maxmemory in use. Sends fail at 1."
+    meaning = "The fraction of maxmemory in use. Sends fail when it reaches 1."
     family = GaugeMetricFamily("echomq_memory_used_ratio", meaning, labels=["primary"])
     for address, (used_bytes, max_bytes) in by_primary.items():
         if max_bytes:
@@ -187,7 +187,7 @@ def _by_queue(queues: Sequence[QueueOverview]) -> Iterator[Metric]:
 
 
 def _blocked_schedules(queues: Sequence[QueueOverview]) -> Metric:
-    meaning = "The age of the job behind which a schedule keeps skipping runs, for up to 200 schedules per queue."
+    meaning = "The age of the unfinished job that makes a schedule skip its runs, for up to 200 schedules per queue."
     family = GaugeMetricFamily("echomq_blocked_schedule_seconds", meaning, labels=["queue", "schedule"])
     for overview in queues:
         for schedule in overview.blocked_schedules:
@@ -199,7 +199,9 @@ def _by_name(names: Sequence[NameTotals]) -> Iterator[Metric]:
     labels = ["queue", "name"]  # not `job`, a label that Prometheus sets itself
     failed = CounterMetricFamily("echomq_failed_attempts_total", "Attempts that have failed.", labels=labels)
     runs = SummaryMetricFamily("echomq_run_seconds", "How long completed and failed runs took.", labels=labels)
-    waits = SummaryMetricFamily("echomq_wait_seconds", "From when a job was due to its first start.", labels=labels)
+    waits = SummaryMetricFamily(
+        "echomq_wait_seconds", "The time between a job becoming due and its first start.", labels=labels
+    )
     for queue, name, totals in names:
         failed.add_metric([queue, name], totals.failed)
         runs.add_metric([queue, name], totals.runs, totals.run_us / 1e6)

@@ -69,20 +69,24 @@ _SCHEMAS: Final = sa.literal_column(SCHEMA_OF_TABLE, sa.Text), sa.func.current_s
 _CREATE_LOCK: Final = int.from_bytes(b"echomq")
 _WRITTEN_CONNECTIONS_KEY: Final = f"{__name__} connections"
 
-_CHOOSE_BIND_HINT: Final = 'choose with binds={echomq.outbox.metadata.tables["echomq_outbox"]: engine}'
-_AUTOCOMMIT: Final = "with AUTOCOMMIT, a rollback takes back neither a job nor a key of once: turn it off"
-_SAVEPOINT: Final = (
-    "SQLite has committed a job or a key of once with its savepoint, because the driver sent no BEGIN: "
-    'set connect_args={"autocommit": False}, or before Python 3.12 send BEGIN in the engine\'s "begin" event'
+_CHOOSE_BIND_HINT: Final = 'choose the database with binds={echomq.outbox.metadata.tables["echomq_outbox"]: engine}'
+_AUTOCOMMIT: Final = (
+    "the connection uses AUTOCOMMIT, so a rollback will not undo an added job or a once() key: turn AUTOCOMMIT off"
 )
-_NO_TABLE: Final = "workers miss jobs added under a schema_translate_map until you call the outbox's create_tables()"
+_SAVEPOINT: Final = (
+    "SQLite committed a job or a once() key when its savepoint was released, because the driver sent no BEGIN: set "
+    'connect_args={"autocommit": False}, or before Python 3.12 send BEGIN in the engine\'s "begin" event'
+)
+_NO_TABLE: Final = (
+    "workers will not find jobs added under a schema_translate_map until you call the outbox's create_tables()"
+)
 _SEARCH_PATH: Final = (
-    "a changed search_path has put a job into a table where workers may not look: drop that schema's echomq_outbox, "
-    'or give the outbox engine.execution_options(schema_translate_map={None: "public"})'
+    "search_path was changed, so a job was written to a table that workers may not read: drop that schema's "
+    'echomq_outbox, or create the outbox with engine.execution_options(schema_translate_map={None: "public"})'
 )
 _SHARED_CONNECTION: Final = (
-    "the outbox is not emptied while a transaction is open on the connection that a StaticPool or a "
-    "SingletonThreadPool shares: use another poolclass, and for SQLite a file"
+    "the outbox cannot send its jobs while a transaction is open on the shared connection of a StaticPool or "
+    "SingletonThreadPool: use another poolclass and, for SQLite, a database file"
 )
 
 
@@ -100,7 +104,7 @@ class Outbox:
 
     def __init__(self, mq: App, engine: sa.Engine | AsyncEngine) -> None:
         if not isinstance(mq, App):
-            raise InvalidInputError(f"an outbox takes the EchoMQ whose jobs it sends, not {mq!r:.200}")
+            raise InvalidInputError(f"an outbox takes an EchoMQ app as its first argument, not {mq!r:.200}")
         if not isinstance(engine, sa.Engine | AsyncEngine):
             raise InvalidInputError(f"an outbox takes an Engine or an AsyncEngine, not {type(engine).__name__}")
         check_database(engine.dialect.name)
@@ -150,7 +154,8 @@ class Outbox:
         if binds[0] not in nearest(binds, self._engine.url):
             if _has_table(db, _ONCE, db.schema_for_object(_ONCE)):
                 self._relay.warn(
-                    f"once writes in the session's default database, which is not the outbox's: {_CHOOSE_BIND_HINT}"
+                    "once() writes to the session's default database, not to the outbox's database: "
+                    f"{_CHOOSE_BIND_HINT}"
                 )
             else:
                 db = _connection(session, self._bind_among(binds))
@@ -216,10 +221,12 @@ class Outbox:
         bind, *equally_near = nearest(binds, self._engine.url)
         if equally_near:
             self._relay.warn(
-                f"a session has several binds for the outbox's database, which commit apart: {_CHOOSE_BIND_HINT}"
+                f"a session has several binds for the outbox's database, which commit separately: {_CHOOSE_BIND_HINT}"
             )
         if bind.engine.url.database != self._engine.url.database and self._mq.backend.test is None:
-            self._relay.warn("a session's bind names another database than the outbox's engine, where workers look")
+            self._relay.warn(
+                "a session is bound to a different database than the outbox's engine, so workers may not find its jobs"
+            )
         return bind
 
     def _write(self, db: sa.Connection, insert: sa.Insert, row: dict[str, Any]) -> str | None:
@@ -336,14 +343,18 @@ def _insert_if_new(db: sa.Connection, table: sa.Table) -> sa.Insert:
 def _blocking_session(method: str, session: Session | scoped_session[Any]) -> Session:
     found: object = session() if isinstance(session, scoped_session) else session
     if not isinstance(found, Session):
-        advice = f"await a{method}(...)" if isinstance(found, AsyncSession | async_scoped_session) else "give it one"
-        raise InvalidInputError(f"{method} takes a Session first, not {type(session).__name__}: {advice}")
+        advice = f"await a{method}(...)" if isinstance(found, AsyncSession | async_scoped_session) else "pass one"
+        raise InvalidInputError(
+            f"{method}() takes a Session as its first argument, not {type(session).__name__}: {advice}"
+        )
     return found
 
 
 def _async_session(method: str, session: AsyncSession | async_scoped_session[Any]) -> AsyncSession:
     found: object = session() if isinstance(session, async_scoped_session) else session
     if not isinstance(found, AsyncSession):
-        advice = f"call {method}(...)" if isinstance(found, Session | scoped_session) else "give it one"
-        raise InvalidInputError(f"a{method} takes an AsyncSession first, not {type(session).__name__}: {advice}")
+        advice = f"call {method}(...)" if isinstance(found, Session | scoped_session) else "pass one"
+        raise InvalidInputError(
+            f"a{method}() takes an AsyncSession as its first argument, not {type(session).__name__}: {advice}"
+        )
     return found

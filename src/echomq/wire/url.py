@@ -78,7 +78,7 @@ _HOST: Final = r"(\[[\w:.%]*\]|[\w.%-]*)(:\d{1,5})?"
 _PLACE: Final = re.compile(rf"{_HOST}([,;] ?{_HOST})*(/[^:]*)?")
 _OPEN_END: Final = re.compile(r"(?i)(password|file|certs|path)=[^&]*$|^[\w+]*(unix|socket)://[^?]*$")
 """Matches a URL that ends in a password or a path, where a trailing space may be significant."""
-_ENCODE: Final = "in a user or password, write the characters :/?#[]@&+ percent-encoded"
+_ENCODE: Final = "percent-encode the characters :/?#[]@&+ in a username or password"
 _BOOLEANS: Final = {
     **dict.fromkeys(("true", "t", "yes", "y", "on", "1"), True),
     **dict.fromkeys(("false", "f", "no", "n", "off", "0"), False),
@@ -118,7 +118,8 @@ class TLS:
             except OSError as error:
                 hint = " (is ssl_password right?)" if self.password and isinstance(error, ssl.SSLError) else ""
                 raise InvalidInputError(
-                    f"ssl_certfile={self.certfile!r} with ssl_keyfile={self.keyfile!r} cannot be used: {error}{hint}"
+                    f"ssl_certfile={self.certfile!r} with ssl_keyfile={self.keyfile!r} could not be loaded: "
+                    f"{error}{hint}"
                 ) from error
         return context
 
@@ -134,7 +135,7 @@ class TLS:
     def _key_password(self) -> str:
         """Return the password for an encrypted key. Without this callback, OpenSSL would prompt on the terminal."""
         if self.password is None:
-            raise InvalidInputError(f"the key in {self.keyfile or self.certfile!r} is encrypted: give its ssl_password")
+            raise InvalidInputError(f"the key in {self.keyfile or self.certfile!r} is encrypted: set ssl_password")
         return self.password
 
 
@@ -201,18 +202,18 @@ class Target:
 def parse_url(url: str) -> Target:
     """Parse a server URL, ignoring surrounding whitespace. Raises `InvalidInputError` if it is invalid."""
     if not isinstance(url, str):
-        raise InvalidInputError(f"a server's URL must be str, not {type(url).__name__}")
+        raise InvalidInputError(f"the server URL must be a string, not {type(url).__name__}")
     url = url.lstrip() if _OPEN_END.search(url.lstrip()) else url.strip()
     shown = redacted(url)
     scheme, mark, _ = url.lower().partition("://")
     if not mark or not re.fullmatch(_SCHEME, scheme):
         raise InvalidInputError(
-            f"{shown!r} is not a server's URL: it must begin with valkey://, redis://, valkeys://, rediss://, "
+            f"{shown!r} is not a server URL: it must begin with valkey://, redis://, valkeys://, rediss://, "
             "valkey+sentinel:// or unix://"
         )
     parts, hosts = _split(url, scheme, shown)
     if parts.fragment:
-        raise InvalidInputError(f"{shown!r} holds a '#': in a user or password write it as %23")
+        raise InvalidInputError(f"{shown!r} contains a '#': in a username or password, write it as %23")
     options = _options(parts, shown)
     user, password = _credentials(parts, options, shown)
     wire = check_wire(options["wire"], f"{shown!r}: wire=") if "wire" in options else None
@@ -230,11 +231,11 @@ def parse_url(url: str) -> Target:
     if len(hosts) == 1 and not scheme.endswith("sentinel"):
         hosts = [(host or "localhost", port) for host, port in hosts]
     if not all(host for host, _ in hosts):
-        raise InvalidInputError(f"{shown!r} names no host: write {scheme}://host:port")
+        raise InvalidInputError(f"{shown!r} has no host: write {scheme}://host:port")
     if any(port == 0 for _, port in hosts):
-        raise InvalidInputError(f"{shown!r}: port 0 cannot be connected to; 1 to 65535 are allowed")
+        raise InvalidInputError(f"{shown!r}: the port must be from 1 to 65535, not 0")
     if "@" in parts.path:
-        raise InvalidInputError(f"{shown!r} holds an '@' after a '/': {_ENCODE}")
+        raise InvalidInputError(f"{shown!r} contains an '@' after a '/': {_ENCODE}")
     if "=" in parts.path or any("=" in host for host, _ in hosts):
         raise InvalidInputError(f"{shown!r}: write '?' before the first option")
     if scheme.endswith("sentinel"):
@@ -256,21 +257,21 @@ def _split(url: str, scheme: str, shown: str) -> tuple[SplitResult, list[tuple[s
             hosts += ((unquote(place.hostname or ""), place.port) for place in places)
     except ValueError:
         # Don't include the original error, because its text may contain part of the password.
-        raise InvalidInputError(f"{shown!r} is not a server's URL: host or port cannot be read ({_ENCODE})") from None
+        raise InvalidInputError(f"{shown!r} is not a server URL: the host or port is invalid ({_ENCODE})") from None
     stated = [set(values) - {"", "/"} for values in zip(*urls, strict=True)]
     if any(len(values) > 1 for values in stated):
-        raise InvalidInputError(f"{shown!r}: the URLs that ';' joins may differ only in host and port")
+        raise InvalidInputError(f"{shown!r}: URLs joined by ';' may differ only in host and port")
     return SplitResult(*("".join(values) for values in stated)), hosts
 
 
 def _socket_path(url: str, hosts: list[tuple[str, int | None]], parts: SplitResult, shown: str) -> str:
     if re.match("[^/]*//[^/@]*:/.*@", url):  # a password that begins with a slash
-        raise InvalidInputError(f"{shown!r} holds an '@' after a '/': {_ENCODE}")
+        raise InvalidInputError(f"{shown!r} contains an '@' after a '/': {_ENCODE}")
     if hosts != [("", None)]:
-        raise InvalidInputError(f"{shown!r}: a Unix socket's path is absolute, as in unix:///run/valkey.sock")
+        raise InvalidInputError(f"{shown!r}: a Unix socket's path must be absolute, as in unix:///run/valkey.sock")
     path = unquote(parts.path)
     if path in ("", "/") or "\0" in path:
-        raise InvalidInputError(f"{shown!r} names no socket: write unix:///path/to.sock")
+        raise InvalidInputError(f"{shown!r} has no socket path: write unix:///path/to.sock")
     return path
 
 
@@ -283,8 +284,8 @@ def _behind_sentinels(
     names = {unquote(name), options.get("master_name", "")} - {""}
     if len(names) != 1:
         raise InvalidInputError(
-            f"{shown!r} must name one service, as it is called after `sentinel monitor` in the Sentinels' settings: "
-            f"write {parts.scheme}://host:{SENTINEL_PORT}/mymaster/0, or add ?master_name=mymaster"
+            f"{shown!r} must name exactly one service (the name after `sentinel monitor` in the Sentinel "
+            f"configuration): write {parts.scheme}://host:{SENTINEL_PORT}/mymaster/0, or add ?master_name=mymaster"
         )
     own = {key.removeprefix("sentinel_"): value for key, value in options.items() if key.startswith("sentinel_ssl_")}
     secure = _boolean("sentinel_ssl", options, shown)
@@ -338,20 +339,22 @@ def _options(parts: SplitResult, shown: str) -> dict[str, str]:
             known, value = "ssl_strict", "false"
         if known in _SENTINEL_OPTIONS or (known not in _OPTIONS and known.removeprefix("sentinel_") in _TLS_OPTIONS):
             if not parts.scheme.endswith("sentinel"):
-                raise InvalidInputError(f"{shown!r}: option {name!r} needs Sentinels: begin with valkey+sentinel://")
+                raise InvalidInputError(
+                    f"{shown!r}: option {name!r} requires Sentinel: begin the URL with valkey+sentinel://"
+                )
         elif known not in (*_OPTIONS, *_REDIS_PY_TIMEOUTS.values(), *_IGNORED):
             is_name = name.isidentifier() and f"{name}=" in parts.query and "@" not in parts.query
             may_be_secret = not is_name or any(earlier.endswith("password") for earlier in options)
             which = f"that may be part of a password ({_ENCODE})" if may_be_secret else repr(name)
             allowed = _OPTIONS + (_SENTINEL_OPTIONS if parts.scheme.endswith("sentinel") else ())
-            raise InvalidInputError(f"{shown!r}: unknown option {which}; allowed are {', '.join(allowed)}")
+            raise InvalidInputError(f"{shown!r}: unknown option {which}; valid options are {', '.join(allowed)}")
         if "password=" in value and not known.endswith("password"):
             raise InvalidInputError(f"{shown!r}: write '&' between option {name!r} and the next")
         if known in options:
-            raise InvalidInputError(f"{shown!r}: option {name!r} is given twice")
+            raise InvalidInputError(f"{shown!r}: option {name!r} appears twice")
         if known in _TLS_OPTIONS and not parts.scheme.startswith(_SECURE):
             secure = "valkeys+sentinel://" if parts.scheme.endswith("sentinel") else "valkeys:// or rediss://"
-            raise InvalidInputError(f"{shown!r}: option {name!r} needs TLS: begin with {secure}")
+            raise InvalidInputError(f"{shown!r}: option {name!r} requires TLS: begin the URL with {secure}")
         options[known] = value
     return options
 
@@ -390,7 +393,7 @@ def _boolean(name: str, options: dict[str, str], shown: str) -> bool | None:
     if name not in options:
         return None
     if (value := _BOOLEANS.get(options[name].lower())) is None:
-        raise InvalidInputError(f"{shown!r}: {name}={options[name]!r}; 'true' and 'false' are allowed")
+        raise InvalidInputError(f"{shown!r}: {name} must be 'true' or 'false', not {options[name]!r}")
     return value
 
 
@@ -398,10 +401,10 @@ def _tls(options: dict[str, str], shown: str) -> TLS:
     stated = options.get("ssl_cert_reqs", "required")
     requirement = stated.lower().removeprefix("cert_")  # Celery writes CERT_REQUIRED
     if requirement not in ("required", "optional", "none"):  # to a client, optional means required
-        raise InvalidInputError(f"{shown!r}: ssl_cert_reqs={stated!r}; 'required' and 'none' are allowed")
+        raise InvalidInputError(f"{shown!r}: ssl_cert_reqs must be 'required' or 'none', not {stated!r}")
     for name in ("ssl_keyfile", "ssl_password"):
         if options.get(name) and not options.get("ssl_certfile"):
-            raise InvalidInputError(f"{shown!r}: {name} needs its ssl_certfile")
+            raise InvalidInputError(f"{shown!r}: {name} requires ssl_certfile")
     return TLS(
         ca_certs=options.get("ssl_ca_certs") or None,
         ca_path=options.get("ssl_ca_path") or None,
@@ -423,7 +426,7 @@ def _certificates(text: str, shown: str) -> str:
     bodies: list[str] = re.findall(rf"(?a){ssl.PEM_HEADER}([\w\s+/=]+){ssl.PEM_FOOTER}", text)
     if not bodies:
         raise InvalidInputError(
-            f"{shown!r}: ssl_ca_data must be the text of a certificate, from {ssl.PEM_HEADER} on; "
-            "for a file, use ssl_ca_certs"
+            f"{shown!r}: ssl_ca_data must be the text of a certificate, starting with {ssl.PEM_HEADER}; for a file, "
+            "use ssl_ca_certs"
         )
     return "".join(f"{ssl.PEM_HEADER}\n{body.replace(' ', '+').strip()}\n{ssl.PEM_FOOTER}\n" for body in bodies)

@@ -28,7 +28,7 @@ log: Final = logging.getLogger("echomq")
 
 PATIENCE_S = 5.0
 """How long a wait in a test lasts before it checks for a worker. This gives the test's worker time to start."""
-ADVICE: Final = "in mq.testing() jobs run when you call mq.drain_blocking() or await mq.drain()"
+ADVICE: Final = "inside mq.testing(), jobs run only when you call mq.drain_blocking() or await mq.drain()"
 _LONGEST_PAUSE_S: Final = 0.2
 
 
@@ -118,7 +118,7 @@ def check_served(queue: str, job_id: str, timeout_s: float | None) -> Plan[None]
     # Read the state again, because a drain may just have finished the job.
     state: State = yield metrics.state(queue, job_id)
     if state in (State.PENDING, State.SCHEDULED, State.AWAITING_CHILDREN):
-        text = f"job {job_id} is {state}, and no worker serves {queue}: {ADVICE}"
+        text = f"job {job_id} is {state}, and no worker serves queue {queue}: {ADVICE}"
         if timeout_s is None:
-            raise ResultTimeoutError(f"{text}; to wait for a worker, give a timeout", state)
+            raise ResultTimeoutError(f"{text}; to wait for a worker, pass a timeout", state)
         log.warning("%s", text)

@@ -356,10 +356,10 @@ def _prefix(prefix: str) -> str:
     try:
         check_queue(prefix)
     except QueueNameError as error:
-        raise QueueNameError(f"prefix {prefix!r:.200} makes no queue name: {error}") from None
+        raise QueueNameError(f"prefix {prefix!r:.200} is not valid in a queue name: {error}") from None
     if SEPARATOR in prefix:
         raise QueueNameError(
-            f"prefix {prefix!r} holds {SEPARATOR!r}, which ends a prefix: use another sign, as in "
-            f"{prefix.replace(SEPARATOR, '-')!r}"
+            f"prefix {prefix!r} must not contain {SEPARATOR!r}, which separates it from the queue name: use another "
+            f"character, as in {prefix.replace(SEPARATOR, '-')!r}"
         )
     return prefix

@@ -103,7 +103,7 @@ class _Verdicts(asyncio.Future[tuple[Admission, ...]]):
 
     def set_result(self, result: tuple[Admission, ...], /) -> None:
         if len(result) != len(self._verdicts):
-            problem = f"{len(result)} answers for {len(self._verdicts)} jobs"
+            problem = f"the server sent {len(result)} replies for {len(self._verdicts)} jobs"
             self.set_exception(UnexpectedReplyError(f"enqueue_many: {problem}", reply=problem))
             return
         super().set_result(result)

@@ -148,7 +148,9 @@ class _Numbering:
 
     def _share(self, planned: Planned, job_id: str, options: dict[str, str]) -> None:
         if (shared := self._shared.get(planned.shares)) is None:
-            raise InvalidInputError(f"job {planned.job.name!r} waits for a step of a chain: send the whole chain")
+            raise InvalidInputError(
+                f"job {planned.job.name!r} depends on an earlier step of a chain: send the whole chain"
+            )
         shared["also"] = "\0".join(filter(None, (shared.get("also"), planned.job.queue, job_id)))
         options["shares"] = "1"
 
@@ -184,7 +186,9 @@ def _add(top: Planned, nodes: Sequence[Node]) -> Plan[Admitted]:
             return Admitted(Admission.ADMITTED, root.id)
         except WireError as error:
             reply_lost |= isinstance(error, DisconnectedError) and error.sent
-            note = f"the flow's last job is {root.id} in {root.queue}: if that exists, the whole flow runs"
+            note = (
+                f"the flow's last job is {root.id} in queue {root.queue}: if that job exists, the whole flow will run"
+            )
             if isinstance(error, DisconnectedError):
                 if tries_left:
                     continue

@@ -76,5 +76,7 @@ class Hours:
 def stored_text(keyword: str, value: Hours) -> str:
     """Check the option `during`, and return its text for the envelope."""
     if not isinstance(value, Hours):
-        raise InvalidInputError(f"{keyword} must be like Hours('09:00-17:00', tz='Asia/Tokyo'), not {value!r:.200}")
+        raise InvalidInputError(
+            f"{keyword} must be an Hours object, such as Hours('09:00-17:00', tz='Asia/Tokyo'), not {value!r:.200}"
+        )
     return value.internal_text

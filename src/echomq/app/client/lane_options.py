@@ -28,16 +28,16 @@ def with_lane_options(sends: SendOptions, given: Mapping[str, Any]) -> SendOptio
     limit, ordered = given.get("lane_limit"), given.get("lane_ordered")
     if ordered is not None and flag("lane_ordered", ordered):
         if limit not in (None, 1):
-            raise JobDefinitionError(f"an ordered lane runs one job at a time: leave out lane_limit={limit!r:.80}")
+            raise JobDefinitionError(f"an ordered lane runs one job at a time: remove lane_limit={limit!r:.80}")
         sends, limit = replace(sends, lane_ordered=True), limit or 1
     by, rule = given.get("lane_by"), rule_of(limit, given.get("lane_rate"))
     if by is not None:
-        return replace(sends, lane_by=name_of("lane_by, the name of a parameter,", by), lane_rule=rule)
+        return replace(sends, lane_by=name_of("lane_by (a parameter name)", by), lane_rule=rule)
     if rule is not None and sends.lane is None:
-        subject = "lane_ordered is the order" if ordered else "lane_limit and lane_rate are limits"
+        subject = "lane_ordered requires" if ordered else "lane_limit and lane_rate require"
         raise JobDefinitionError(
-            f"{subject} of a lane, and the job has none: add lane='name' for one lane, "
-            "or lane_by='parameter' for one for each value of that parameter"
+            f"{subject} a lane, but the job has none: add lane='name' for a single lane, or lane_by='parameter' for a "
+            "lane per value of that parameter"
         )
     return sends if rule is None else replace(sends, lane_rule=rule)
 
@@ -53,8 +53,10 @@ def check_lane_by(job: str, function: Any, by: str | None) -> None:
         if name not in needs and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
     ]
     if by not in names:
-        hint = f"nearest: {nearest(by, names)}" if names else "it has none"
-        raise JobDefinitionError(f"lane_by={by!r:.200} is no parameter that job {job!r} is sent with; {hint}")
+        hint = f"nearest: {nearest(by, names)}" if names else "the job has no such parameters"
+        raise JobDefinitionError(
+            f"lane_by={by!r:.200} must name a parameter that is passed when job {job!r} is sent; {hint}"
+        )
 
 
 def in_lane(
@@ -66,7 +68,7 @@ def in_lane(
     subject = f"argument {by!r} of job {arguments.job!r}, which names its lane,"
     named = kwargs | arguments.named(args, kwargs) if args or by not in kwargs else kwargs
     if by not in named:  # for example, a remote job has no stub to give names to its positional arguments
-        raise InvalidInputError(f"{subject} is missing: give it as a keyword")
+        raise InvalidInputError(f"{subject} is missing: pass it as a keyword argument")
     text = name_of(subject, _lane_text(subject, named[by]))
     return replace(options, lane=new_name("lane", text if options.lane is None else f"{options.lane}:{text}"))
 
@@ -78,7 +80,7 @@ def _lane_text(subject: str, value: object) -> str:
         value = value.value if type(value.value) in (str, int) else value.name
     if isinstance(value, bool) or not isinstance(value, str | int | UUID):
         raise InvalidInputError(
-            f"{subject} is {'None' if value is None else f'of type {type(value).__name__}'}: give text, an integer, "
-            "a UUID or a member of an enum, or name the lane with options(lane=...)"
+            f"{subject} is {'None' if value is None else f'of type {type(value).__name__}'}: pass a string, an "
+            "integer, a UUID or an enum member, or name the lane with options(lane=...)"
         )
     return str(value)

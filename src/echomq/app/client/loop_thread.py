@@ -82,7 +82,9 @@ class LoopThread:
         notice_fork()
         if self.is_current_thread:
             work.close()
-            raise EchoMQError("a blocking call on the loop that it waits for never ends: await what it is for instead")
+            raise EchoMQError(
+                "this blocking call would deadlock the event loop that it runs on: await its async version instead"
+            )
         try:
             future = asyncio.run_coroutine_threadsafe(work, self._loop())
         except RuntimeError:
@@ -126,4 +128,4 @@ class LoopThread:
 
 
 def _closed() -> DisconnectedError:
-    return DisconnectedError("the EchoMQ was closed while a result was waited for", sent=False)
+    return DisconnectedError("the EchoMQ app was closed while waiting for a result", sent=False)

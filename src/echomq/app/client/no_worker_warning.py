@@ -38,4 +38,4 @@ class NoWorkerWarning:
             why = "timed-out threads hold every slot of its workers: restart them"
         if view.paused:
             why = "it is paused: resume it with `echomq resume`"
-        log.warning("still waiting for a result from queue %s, but %s, or give the wait a timeout", self._queue, why)
+        log.warning("still waiting for a result from queue %s, but %s, or pass a timeout", self._queue, why)

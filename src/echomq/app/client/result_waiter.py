@@ -139,7 +139,9 @@ class QueueWaiter:
         return JobStatus(State.UNKNOWN)
 
     def close(self) -> None:
-        self._fail(tuple(self._waits), DisconnectedError("the connection was closed while it waited", sent=False))
+        self._fail(
+            tuple(self._waits), DisconnectedError("the connection was closed while waiting for a result", sent=False)
+        )
         self._task.cancel()
 
     # Methods that run in the background task
@@ -208,7 +210,9 @@ class QueueWaiter:
                 await self._connector.run(self._no_worker.check())
 
     def _warn_polling_only(self, error: EchoMQError) -> None:
-        log.warning("queue %s: cannot subscribe to results, so they arrive up to a second late: %s", self.queue, error)
+        log.warning(
+            "queue %s: could not subscribe to results, so they may arrive up to a second late: %s", self.queue, error
+        )
 
     def _mark_for_polling(self, messages: AsyncSubscription | None) -> None:
         """Mark the next batch of jobs for polling, or all of them if messages may have been lost."""

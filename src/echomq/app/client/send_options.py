@@ -67,11 +67,11 @@ class Dedup:
 
     def __post_init__(self) -> None:
         self.verb()
-        flag("replace of a Dedup", self.replace)
+        flag("Dedup's replace", self.replace)
 
     def verb(self) -> admission.Dedup:
         """Convert to the `Dedup` that the verbs take."""
-        window_ms = None if self.window is None else limit_ms("the window of a Dedup", self.window)
+        window_ms = None if self.window is None else limit_ms("Dedup's window", self.window)
         return admission.Dedup(name_of("deduplication key", self.key), window_ms, self.replace)
 
 
@@ -194,7 +194,7 @@ def _id(keyword: str, value: str) -> str:
         return check_job(value)
     except IdError:
         raise IdError(
-            f"{keyword} is {value!r:.200}, which is not from mint(): write own_id= for your own text"
+            f"{keyword} is {value!r:.200}, which is not an id from mint(): use own_id= for an id that you choose"
         ) from None
 
 
@@ -386,7 +386,7 @@ class SendOptions(Record, frozen=True, dict=True):
         if self.dedup is not None and (self.id or self.own_id):
             raise InvalidInputError(
                 f"a send with {'id' if self.id else 'own_id'}= cannot have a deduplication, debounce or throttle key, "
-                "which may give it another job's id: leave one of them out"
+                "because it could then return another job's id: remove one of them"
             )
         return self
 
@@ -404,10 +404,10 @@ class SendOptions(Record, frozen=True, dict=True):
         """Raise `JobDefinitionError` if the job `name` cannot be a callback with these options."""
         if self.lane_by is not None:
             raise JobDefinitionError(
-                f"{keyword} names job {name!r}, which has lane_by, but a callback's only argument is its record: "
-                f"name the lane, as in {keyword}={name.rpartition('.')[2]}.options(lane=...)"
+                f"{keyword} names job {name!r}, which has lane_by, but a callback's only argument is a Success or "
+                f"Failure: name the lane, as in {keyword}={name.rpartition('.')[2]}.options(lane=...)"
             )
-        if refusal := self.refusal(Use.CALLBACK, "no callback can have, because it may run many times"):
+        if refusal := self.refusal(Use.CALLBACK, "a callback cannot have, because it may run many times"):
             raise JobDefinitionError(f"{keyword} names job {name!r} with {refusal}")
 
     @Cached
@@ -582,5 +582,5 @@ Assertions need them because the server does not store every option that they co
 def _two_keys_error(given: Debounce | Throttle) -> InvalidInputError:
     method = type(given).__name__.lower()
     return InvalidInputError(
-        f"{method}({given.key!r}) and dedup= each give a key, and a send has one: leave dedup= out"
+        f"{method}({given.key!r}) and dedup= both set a key, but a send can have only one: remove dedup="
     )

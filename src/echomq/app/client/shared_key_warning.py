@@ -37,8 +37,8 @@ def warn_of_sharer(name: str, other: str | None, options: Options) -> None:
     own_id = options.get("own_id")
     key_kind = "own_id" if own_id else _KEYS.get(options["dedup_way"], "deduplication key")
     log.warning(
-        "jobs %r and %r share the %s %r, so one of them may never run: %s belongs to the whole queue; "
-        "if both should run, give each %s of its own",
+        "jobs %r and %r share the %s %r, so one of them may never run: %s is shared by all jobs in the queue; if both "
+        "should run, give each %s of its own",
         cut(other),
         cut(name),
         key_kind,

@@ -53,8 +53,8 @@ def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
     """
     if job.options.dedup is not None and job.options.dedup.replace:
         raise InvalidInputError(
-            f"job {job.name!r} would replace another's arguments, which the outbox does not take, because its rows "
-            "are sent in any order: leave out debounce(...) and replace=True"
+            f"job {job.name!r} cannot use debounce(...) or replace=True in the outbox, which may send jobs in any "
+            "order: remove that option"
         )
     if job.options.id is None:
         payload = with_token(payload)
@@ -96,7 +96,7 @@ def load_call(text: str) -> tuple[Send, bytes]:
 
 def _loaded(stored: _Job, waited_ms: int, job_id: str) -> Planned:
     if unknown := stored.options.keys() - _OUTSIDE_ENVELOPE:
-        raise InvalidInputError(f"it has the option {min(unknown)!r}")
+        raise InvalidInputError(f"unknown option {min(unknown)!r}")
     members = {name: msgspec.json.decode(stored.envelope[name]) for name in stored.envelope.keys() & _IN_ENVELOPE}
     options = stored_options(members | stored.options)
     if not (stored.children or stored.shares):  # a parent's delay and expiry count from when its children end

@@ -85,7 +85,7 @@ class PushReceiver:
         try:
             await self._receive()
         except EchoMQError as error:
-            _log.debug("cannot subscribe to %s: %s", self._channel, error)
+            _log.debug("could not subscribe to %s: %s", self._channel, error)
             if isinstance(error, ServerError) and not is_outage(error):
                 _warn_once_of_refusal()
             self._add(None)
@@ -111,6 +111,6 @@ class PushReceiver:
 @cache
 def _warn_once_of_refusal() -> None:
     _log.warning(
-        "the server refuses subscriptions to streams, so listeners poll and get items later: "
-        "grant the user &emq:* and +@pubsub"
+        "the server refused a subscription to a job's stream, so listeners will poll and receive items later: grant "
+        "the ACL user &emq:* and +@pubsub"
     )

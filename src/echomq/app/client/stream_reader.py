@@ -202,7 +202,9 @@ class StreamReader:
         return unseen
 
     def _restarted_error(self) -> StreamRestartedError:
-        return StreamRestartedError(f"job {self._job.id} has run again and yielded other items: read it from the start")
+        return StreamRestartedError(
+            f"job {self._job.id} ran again and yielded different items: read its stream again from the start"
+        )
 
     def _set_pause(self) -> None:
         """Set the time until the next poll.

@@ -60,8 +60,8 @@ def warn(caller: str, awaited_id: str) -> None:
     if caller not in _warned:
         _warned.add(caller)
         log.warning(
-            "%s has waited %g s for job %s, and holds a slot meanwhile. If such jobs fill every slot, they deadlock: "
-            "use current_job().gather() or a flow, which wait without a slot",
+            "%s has waited %g s for job %s while occupying a worker slot. If such jobs fill every slot, they will "
+            "deadlock: use current_job().gather() or a flow, which wait without a slot",
             caller,
             AFTER_S,
             awaited_id,

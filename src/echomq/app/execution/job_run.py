@@ -215,7 +215,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
             try:
                 return self.callback_factory.attach(outcome, self.job, self.queue, self.claimed, self.as_sent())
             except Exception:
-                log.exception("%s: its callbacks could not be created", self.claimed.id)
+                log.exception("job %s: could not create its callbacks", self.claimed.id)
         return outcome
 
     def failed(self, error: BaseException) -> Outcome:

@@ -59,9 +59,11 @@ class BulkSend:
 
     def __init__(self, mq: Client, bounds: Iterable[CallOrFlow[Any]]) -> None:
         if isinstance(bounds, Bound | Flow):
-            raise InvalidInputError("enqueue_many takes many calls: write enqueue_many([send.s(...), send.s(...)])")
+            raise InvalidInputError(
+                "enqueue_many takes a list of calls, not a single call: write enqueue_many([send.s(...), send.s(...)])"
+            )
         if not isinstance(bounds, Iterable):
-            raise InvalidInputError(f"enqueue_many takes many calls, as in [send.s(...)], not {bounds!r:.200}")
+            raise InvalidInputError(f"enqueue_many takes a list of calls, as in [send.s(...)], not {bounds!r:.200}")
         self._mq = mq
         self._bounds = iter(bounds)
         self._jobs: list[Job[Any]] = []
@@ -123,11 +125,11 @@ class BulkSend:
         if (error := self._iteration_error) is not None:
             if not self._jobs:
                 raise error
-            raise self._error(f"then making the calls failed with {type(error).__name__}: {error}") from error
+            raise self._error(f"iterating over the remaining calls raised {type(error).__name__}: {error}") from error
         if self._errors:
-            raise self._error(f"the first of the others failed with {next(iter(self._errors.values()))}")
+            raise self._error(f"the first failure was: {next(iter(self._errors.values()))}")
         return self._jobs
 
     def _error(self, why: str) -> EnqueueManyError:
         sent = len(self._jobs) - len(self._errors)
-        return EnqueueManyError(f"{sent:,} of {len(self._jobs):,} jobs are sent; {why}", self._jobs, self._errors)
+        return EnqueueManyError(f"{sent:,} of {len(self._jobs):,} jobs were sent; {why}", self._jobs, self._errors)

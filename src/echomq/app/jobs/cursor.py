@@ -78,7 +78,9 @@ class MemoCursor(Cursor[T]):
 
     @value.setter
     def value(self, _: T) -> None:
-        raise AttributeError(f"{words(self._entry)} takes no assignment: write cursor.save(cursor.value + 1)")
+        raise AttributeError(
+            f"cannot assign to the value of {words(self._entry)}: call save(), as in cursor.save(cursor.value + 1)"
+        )
 
     @checked("cursor.save(position)")
     def save(self, value: T) -> None:

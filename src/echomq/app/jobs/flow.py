@@ -115,7 +115,7 @@ class _GroupSend:
             )
             error.add_note(
                 f"{len(error.added):,} of the group's {len(self.alone) + len(self.in_bulk):,} members were sent: "
-                "this error's `added` has their handles"
+                "their handles are in this exception's `added` attribute"
             )
 
 
@@ -250,8 +250,7 @@ def _link_step(before: tuple[Flow[Any], ...], members: tuple[Flow[Any], ...]) ->
     ]
     if not members or any(node.internal_is_empty for node in starting):
         raise InvalidInputError(
-            "an empty group or chord can only begin a chain, because it is unclear what would follow the step before "
-            "it: leave it out when it is empty"
+            "an empty group or chord can only be the first step of a chain: omit it when it is empty"
         )
     if len(starting) > 1 and len(before) != 1:
         raise InvalidInputError(
@@ -260,8 +259,8 @@ def _link_step(before: tuple[Flow[Any], ...], members: tuple[Flow[Any], ...]) ->
         )
     if len(starting) > MOST_SHARING:
         raise InvalidInputError(
-            f"a group of {len(starting):,} follows a step of a chain; at most {MOST_SHARING:,} are allowed: let "
-            "that step enqueue them"
+            f"a group of {len(starting):,} jobs follows another step in a chain, but at most {MOST_SHARING:,} are "
+            "allowed there: enqueue the jobs from that step instead"
         )
     number = next(_shared_child_numbers) if len(starting) > 1 else 0
     waiting: Iterator[Flow[Any]] = iter(
@@ -294,13 +293,13 @@ def _as_flow(step: CallOrFlow[R]) -> Flow[R]:
 def _bound(call: Bound[R]) -> Bound[R]:
     if not isinstance(call, Bound):
         raise InvalidInputError(
-            f"a flow is made of calls such as send.s(...), not {type(call).__name__}: {call!r:.200}"
+            f"a flow must consist of calls such as send.s(...), not {type(call).__name__}: {call!r:.200}"
         )
     return call
 
 
 def _checked_child(child: Flow[R]) -> Flow[R]:
-    if refusal := child.parent.options.refusal(Use.CHILD, "only the one last job of a flow can have"):
+    if refusal := child.parent.options.refusal(Use.CHILD, "only the last job of a flow can have"):
         raise InvalidInputError(f"{call_text(child.parent)} has {refusal}")
     return child
 
@@ -311,13 +310,13 @@ def _with_children(parent: Flow[R], children: tuple[Flow[Any], ...]) -> Flow[R]:
     for place, takes in call.takes:
         if takes == TakesFrom.ONE.value and len(children) != 1:
             raise InvalidInputError(
-                f"{argument_text(call, place)} is previous(), the result of the one job before it, and "
-                f"{len(children)} jobs are before it: take results(), the list of theirs"
+                f"{argument_text(call, place)} is previous(), which needs exactly one preceding job, but there are "
+                f"{len(children)}: use results() to get a list of their results"
             )
     if call.options.dedup is not None and call.options.dedup.replace:
         raise InvalidInputError(
             f"{call_text(call)} would replace the arguments of another flow's last job, but not the jobs before that: "
-            "leave out debounce(...) and replace=True"
+            "remove debounce(...) or replace=True"
         )
     # With no children, the call can be sent like an ordinary job. Its payload keeps the placeholders, which the worker
     # fills with empty results.
@@ -329,8 +328,8 @@ def _with_children(parent: Flow[R], children: tuple[Flow[Any], ...]) -> Flow[R]:
 def _checked_depth(root: Flow[R]) -> Flow[R]:
     if (depth := _depth(root)) > MAX_LEVELS:
         raise InvalidInputError(
-            f"the flow of {call_text(root.parent)} is {depth} levels deep; at most {MAX_LEVELS} are allowed: let "
-            "one of its jobs enqueue the rest"
+            f"the flow of {call_text(root.parent)} is {depth} levels deep; at most {MAX_LEVELS} are allowed: enqueue "
+            "the rest from one of its jobs"
         )
     return root
 

@@ -146,12 +146,14 @@ def as_one(what: str, given: object, mq: Client) -> Planned:
     """
     if not isinstance(given, Bound | Flow):
         raise InvalidInputError(
-            f"{what} takes calls such as send.s(...), and flows that end with one job; not {type(given).__name__}: "
-            f"{given!r:.200}"
+            f"{what} takes calls such as send.s(...), or flows that end with a single job, not "
+            f"{type(given).__name__}: {given!r:.200}"
         )
     root: Flow[Any] = given if isinstance(given, Flow) else Flow(given, ())  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
     if root.mq is not mq:
-        raise InvalidInputError(f"{call_text(root.parent)} belongs to another EchoMQ: give it to that one's {what}")
+        raise InvalidInputError(
+            f"{call_text(root.parent)} belongs to a different EchoMQ app: pass it to that app's {what}"
+        )
     if not root.children:
         root.parent.check_complete()
     root.check(mq)

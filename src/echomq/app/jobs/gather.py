@@ -156,7 +156,7 @@ class Gather:
         if (places := paired(sent, self._fingerprints())) is not None:
             return [ids[place] for place in places]
         _log.warning(
-            "%s: %s has other calls than those it sent, and gets their results by position; "
+            "job %s: the calls of %s differ from those that it sent earlier, so results are matched by position; "
             "build the calls from arguments and recorded values",
             self._memo.id,
             words(self._entry),
@@ -199,7 +199,9 @@ class Gather:
             else:
                 yield from self._send_section(children)
         except ServerFullError as error:
-            _log.warning("%s: %s is put off for %d ms: %s", memo.id, words(self._entry), _SERVER_FULL_RETRY_MS, error)
+            _log.warning(
+                "job %s: postponing %s for %d ms: %s", memo.id, words(self._entry), _SERVER_FULL_RETRY_MS, error
+            )
             memo.end(Later(_SERVER_FULL_RETRY_MS))
         yield from memo.write(self._sent_entry, b"")
 

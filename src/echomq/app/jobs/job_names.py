@@ -20,7 +20,7 @@ MODULE: Final = re.compile(r"\w[\w -]*(\.\w[\w -]*)*")
 def check_module(name: str) -> str:
     """Return `name` if it is a valid module name, or else raise `InvalidInputError`."""
     if not isinstance(name, str) or not MODULE.fullmatch(name) or name.endswith(".py"):
-        raise InvalidInputError(f"{name!r:.200} is not the name of a module: write it with dots, as in 'shop.mail'")
+        raise InvalidInputError(f"{name!r:.200} is not a module name: use a dotted path, as in 'shop.mail'")
     return name
 
 

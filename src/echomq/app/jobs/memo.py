@@ -319,7 +319,8 @@ class Memo:
             self.end(RELEASED)
         for failed_entry in sorted(self._state.raised.keys() - self.entries.keys()):
             _log.warning(
-                "%s: %s has raised, so it runs again after %s; catch the error inside the step to record it",
+                "job %s: %s raised an exception and was not recorded, so it will run again after %s; catch the "
+                "exception inside the step to record its outcome",
                 self.id,
                 words(failed_entry),
                 words(entry),
@@ -478,8 +479,8 @@ def _own_bytes(entry: str, data: bytes) -> int:
 def _warn_if_rolled_back(job_id: str, entry: str, ended: Transaction) -> None:
     if not ended.committed:
         _log.warning(
-            "%s: the transaction around %s was rolled back, but the step stays recorded and won't run again; "
-            "let the step's function commit its own work",
+            "job %s: the transaction around %s was rolled back, but the step stays recorded and won't run again; let "
+            "the step's function commit its own work",
             job_id,
             words(entry),
         )

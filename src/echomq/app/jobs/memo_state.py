@@ -162,7 +162,9 @@ class MemoState:
         if method == "asave":
             if not self._has_warned_of_asave:
                 self._has_warned_of_asave = True
-                _log.warning("%s: asave() was never awaited, so it saved nothing: write await before it", self._id)
+                _log.warning(
+                    "job %s: asave() was never awaited, so it saved nothing: add await before the call", self._id
+                )
         elif self.ending is None:
             call = f"{method}({subject.name if isinstance(subject, Signal) else subject!r:.200}, ...)"
             message = f"{call} was never awaited, so it did nothing: write await before it"
@@ -214,7 +216,9 @@ class MemoState:
         if self._failure is None:
             self._failure = object()
             if running := sorted(self.running):
-                _log.info("%s: its run ends after %s", self._id, ", ".join(map(words, running)))
+                _log.info(
+                    "job %s raised an exception; waiting for %s to finish", self._id, ", ".join(map(words, running))
+                )
         _has_failed.set(self._failure)
         self._function_ended()
 
@@ -235,7 +239,9 @@ class MemoState:
             if type(raised) is Discard and raised.reason == self.death:
                 return raised
             if isinstance(raised, Exception):
-                _log.warning("%s is dead, and raised another error on its way out", self._id, exc_info=raised)
+                _log.warning(
+                    "job %s is dead, and raised another exception during its cleanup", self._id, exc_info=raised
+                )
             return Discard(self.death).with_traceback(raised.__traceback__)
         if self.ending is None:
             return raised
@@ -245,7 +251,10 @@ class MemoState:
         if isinstance(raised, Suspended):
             return raised
         if isinstance(raised, Exception):
-            _log.warning("a job raised an error on its way to a wait, which goes ahead", exc_info=raised)
+            _log.warning(
+                "a job raised an exception while it was being suspended for a wait; ignoring the exception",
+                exc_info=raised,
+            )
         return Suspended()
 
     def failed_step(self, error: BaseException) -> FailedStep | None:
@@ -264,8 +273,8 @@ class MemoState:
         for entry, enclosing in tuple(self.cleanups.items()):
             if entry in self.entries and not any(outer in self.entries for outer in enclosing):
                 _log.warning(
-                    "%s is retried after %s ran in an except or finally block; the retry repeats neither that step nor "
-                    "what it has undone: undo work only `if not job.will_retry(error)`",
+                    "job %s will be retried, but %s already ran in an except or finally block; the retry will not "
+                    "repeat that step or redo the work that it undid: undo work only `if not job.will_retry(error)`",
                     self._id,
                     words(entry),
                 )

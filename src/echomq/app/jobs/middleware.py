@@ -111,14 +111,14 @@ class MiddlewareStack:
         sender = _hook(layer, "before_enqueue")
         if not (any(hooks) or sender):
             raise InvalidInputError(
-                f"{layer!r:.200} is no middleware: it has none of the methods before, after, error, before_enqueue, "
+                f"{layer!r:.200} is not middleware: it has none of the methods before, after, error, before_enqueue, "
                 "around, aaround"
             )
         if any(hooks):
             self.around.append(Layer(*hooks))
         if sender is not None:
             if inspect.iscoroutinefunction(sender):
-                raise InvalidInputError(f"before_enqueue of {layer!r:.200} must be plain, not a coroutine function")
+                raise InvalidInputError(f"before_enqueue of {layer!r:.200} must be a plain function, not an async one")
             if hasattr(type(layer), "internal_after_send"):
                 sender = Watcher(self._mq, sender, cast("Any", layer).internal_after_send)
             self.send_hooks.append(sender)
@@ -129,7 +129,7 @@ def _hook(layer: object, name: str) -> Hook | None:
     if found is None or getattr(found, "__func__", None) is getattr(Middleware, name):
         return None
     if not callable(found):
-        raise InvalidInputError(f"{name} of {layer!r:.200} is no method: {found!r:.200}")
+        raise InvalidInputError(f"{name} of {layer!r:.200} must be a method, not {found!r:.200}")
     return found
 
 
@@ -137,7 +137,9 @@ def _scopes(layer: object) -> tuple[Hook | None, Hook | None]:
     """Return a middleware's `around` and `aaround` hooks, wrapping generator functions as context managers."""
     around, aaround = _hook(layer, "around"), _hook(layer, "aaround")
     if around and (inspect.iscoroutinefunction(around) or inspect.isasyncgenfunction(inspect.unwrap(around))):
-        raise InvalidInputError(f"around of {layer!r:.200} must be plain: name an async one aaround")
+        raise InvalidInputError(
+            f"around of {layer!r:.200} must be a plain function: rename it to aaround if it is async"
+        )
     if aaround and (inspect.iscoroutinefunction(aaround) or inspect.isgeneratorfunction(inspect.unwrap(aaround))):
         raise InvalidInputError(f"aaround of {layer!r:.200} must be an async function that yields once")
     return (
@@ -183,7 +185,7 @@ class HookMethods:
         every job finds the items in `current_job().state`.
         """
         if not (inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)):
-            raise InvalidInputError(f"a lifespan is a function that yields once; {function!r:.200} does not yield")
+            raise InvalidInputError(f"a lifespan function must yield once, but {function!r:.200} does not yield")
         return self._add_lifespan_hook("lifespan", function)
 
     def _add_lifespan_hook(self, kind: str, function: F) -> F:

@@ -164,4 +164,9 @@ class OutputWriter:
     def _warn_once(self, error: EchoMQError) -> None:
         if not self._has_warned:
             self._has_warned = True
-            _log.warning("%s %s goes on; its listeners get no items for now: %s", self._job.id, self._job.name, error)
+            _log.warning(
+                "job %s (%s): could not send items to its listeners; the job continues: %s",
+                self._job.id,
+                self._job.name,
+                error,
+            )

@@ -86,7 +86,7 @@ class Resumable:
                 value = await value
             return cast("T", await memo.arun(memo.keep, entry, form, value))
 
-    @checked("job.cursor('users', 0), with a name and a start")
+    @checked("job.cursor('users', 0), with a name and a starting value")
     def cursor(self, name: str, start: T) -> Cursor[T]:
         """Return a `Cursor` that holds a loop's saved position, or `start` if none was saved.
 
@@ -97,7 +97,7 @@ class Resumable:
         memo.run(memo.ask, entry)
         return MemoCursor(memo, entry, start)
 
-    @checked("await job.acursor('users', 0), with a name and a start")
+    @checked("await job.acursor('users', 0), with a name and a starting value")
     async def acursor(self, name: str, start: T) -> Cursor[T]:
         """Async version of `cursor`."""
         memo = self._memo()
@@ -195,5 +195,5 @@ def _wake_time(name: str, when: Seconds | datetime | None, parts: SpanDict) -> t
 
 def _limit_ms(timeout: Seconds) -> int:
     if cast("object", timeout) is None:
-        raise InvalidInputError("receive needs a timeout: a span of time, or math.inf to wait for ever")
+        raise InvalidInputError("receive needs a timeout: pass a duration, or math.inf to wait forever")
     return MAX_SPAN_MS if timeout == math.inf else wait_ms("timeout", timeout)

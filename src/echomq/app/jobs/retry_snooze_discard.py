@@ -48,7 +48,7 @@ class Retry(Instruction):
         self, reason: str | None = None, /, *, after: Seconds | None = None, **parts: Unpack[SpanDict]
     ) -> None:
         if after is not None and parts:
-            raise InvalidInputError("Retry takes after=timedelta(...) or keywords such as minutes=5, not both")
+            raise InvalidInputError("Retry takes either after=timedelta(...) or keywords such as minutes=5, not both")
         self.delay_ms: int | None = None
         if after is not None:
             self.delay_ms = wait_ms("after", after)

@@ -33,7 +33,7 @@ def warn_if_yielding(job_id: str) -> None:
 @cache
 def _warn_once_of_cursor(job_name: str) -> None:
     _log.warning(
-        "job %s yields and advances a cursor: if it runs again, its result and its stream lack the items before the "
-        "cursor. Yield the values of steps instead, or store the items yourself",
+        "job %s yields and advances a cursor: if it runs again, its result and stream will be missing the items from "
+        "before the cursor. Yield the values of steps instead, or store the items yourself",
         job_name,
     )

@@ -57,8 +57,8 @@ class Dependency:
 
     def __getattr__(self, name: str) -> NoReturn:
         raise AttributeError(
-            f"{name!r} of {self!r}, which was not filled in: a worker does that; give the argument when you call the "
-            "function yourself"
+            f"cannot read {name!r} of {self!r}, because only a worker injects dependencies: pass the argument "
+            "yourself when you call the function directly"
         )
 
     @cached_property
@@ -87,14 +87,14 @@ class Dependency:
             is_variadic = parameter.kind in (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
             if parameter.default is _EMPTY and not is_variadic:
                 raise JobDefinitionError(
-                    f"dependency {self.name} needs an argument {parameter.name!r}: give it a default, "
-                    f"which may be a Depends(...) of its own{annotated_advice(self.factory)}"
+                    f"dependency {self.name} has a required parameter {parameter.name!r}: give it a default, such as "
+                    f"another Depends(...){annotated_advice(self.factory)}"
                 )
         for need in needs.values():
             if self.scope == "worker" and need.scope == "job":
                 raise JobDefinitionError(
-                    f"dependency {self.name} lives as long as the worker and needs {need.name}, which is made anew for "
-                    'each job: give both scope="worker", or neither'
+                    f"dependency {self.name} lives as long as the worker, but needs {need.name}, which is created for "
+                    'each job: set scope="worker" on both or on neither'
                 )
         return needs
 
@@ -102,7 +102,7 @@ class Dependency:
         """Raise `JobDefinitionError` if this dependency can never be resolved."""
         if any(ancestor.factory is self.factory for ancestor in above):
             cycle = " -> ".join(dependency.name for dependency in (*above, self))
-            raise JobDefinitionError(f"dependencies go round in a circle: {cycle}")
+            raise JobDefinitionError(f"circular dependency: {cycle}")
         for need in self.needs.values():
             need.check((*above, self))
 
@@ -150,13 +150,13 @@ def injected(what: str, function: Callable[..., object]) -> dict[str, Dependency
         if isinstance(parameter.default, Dependency):
             if parameter.kind not in _KEYWORD:
                 raise JobDefinitionError(
-                    f"argument {parameter.name!r} of {what} is positional only, so it cannot be filled in"
+                    f"argument {parameter.name!r} of {what} is positional-only, so it cannot use Depends(...)"
                 )
             found[parameter.name] = parameter.default
         elif found and parameter.kind in (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.VAR_POSITIONAL):
             raise JobDefinitionError(
-                f"argument {parameter.name!r} of {what} stands behind one that is filled in: put those with "
-                "Depends(...) last, or behind a *"
+                f"argument {parameter.name!r} of {what} follows a dependency: put parameters with Depends(...) last, "
+                "or make the later ones keyword-only with *"
             )
     return found
 

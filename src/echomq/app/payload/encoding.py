@@ -133,8 +133,8 @@ def write_envelope(
             write_envelope(job, args, kwargs, more, codec=codec, max_bytes=max_bytes)
             return payload
         raise PayloadTooLargeError(
-            f"the payload of job {job!r} is {len(payload):,} bytes; "
-            f"at most {max_bytes:,} are allowed: keep large data elsewhere and send where it is"
+            f"the payload of job {job!r} is {len(payload):,} bytes; at most {max_bytes:,} are allowed: store large "
+            "data elsewhere and send a reference to it"
         )
     return payload
 

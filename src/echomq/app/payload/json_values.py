@@ -200,7 +200,9 @@ def enc_hook(value: object) -> object:
     if value is EMPTY:
         return None
     if isinstance(value, Placeholder):
-        raise TypeError(f"{value!r} is known only in a flow, and only as a whole argument: see flow() and chain()")
+        raise TypeError(
+            f"{value!r} can be used only in a flow, and cannot be nested in another value: see flow() and chain()"
+        )
     kind: type[object] = type(value)
     if is_model(kind):
         return msgspec.Raw(

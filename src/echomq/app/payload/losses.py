@@ -35,7 +35,7 @@ class LossWarnings:
         """
         if key not in self._warned and (lost := dict.fromkeys(_losses(value, arrived, "it", keeps_unset))):
             self._warned.add(key)
-            _log.warning("%s%s arrives changed: %s", subject, self._of_job, "; ".join(lost))
+            _log.warning("%s%s will change when it is serialised: %s", subject, self._of_job, "; ".join(lost))
 
 
 _by_app: Final[WeakKeyDictionary[object, dict[str, LossWarnings]]] = WeakKeyDictionary()
@@ -81,7 +81,7 @@ def _losses(value: Any, arrived: Any, where: str, keeps_unset: bool) -> Iterator
     value, arrived = without_root(value), without_root(arrived)
     if is_numeric_array(value) and has_inferred_dtype(arrived) and value.dtype != arrived.dtype:
         yield (
-            f"{where} holds an array of {value.dtype} that becomes {arrived.dtype}, so name the dtype, as in "
+            f"{where} holds an array of {value.dtype} that becomes {arrived.dtype}, so specify the dtype, as in "
             f"NDArray[np.{value.dtype.type.__name__}], or set it in the model's validator"
         )
     kind: Any = value.__class__
@@ -105,6 +105,12 @@ def _lost_fields(model: Any, arrived: Any, keeps_unset: bool) -> Iterator[str]:
             if not is_equal(model.__dict__.get(name), arrived.__dict__.get(name)):
                 yield f"{where} is excluded and gets its default, so remove exclude=True or pass the value separately"
         elif keeps_unset and name in model.model_fields_set and name not in arrived.model_fields_set:
-            yield f"{where} is no longer in model_fields_set, so let the model write it under a key that it also reads"
+            yield (
+                f"{where} is dropped from model_fields_set, so make the model serialise it under a key that it also "
+                "accepts as input"
+            )
     if len(getattr(arrived, "model_extra", None) or ()) > len(getattr(model, "model_extra", None) or ()):
-        yield f"{type(model).__name__} gains extra fields, so let the model write each under a key that it also reads"
+        yield (
+            f"{type(model).__name__} gains extra fields, so make the model serialise each field under a key that it "
+            "also accepts as input"
+        )

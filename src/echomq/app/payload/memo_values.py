@@ -152,5 +152,7 @@ def signal_value(signal: Signal[T], value: T, codecs: Codecs, max_bytes: int, lo
     """Encode a signal's value. Raises `InvalidInputError` unless it has the signal's type."""
     what = f"signal {checked_signal(signal).name!r}"
     if value is None:
-        raise SerializationError(f"{what} got None, which is what `receive` returns after its timeout: send True")
+        raise SerializationError(
+            f"{what} cannot have the value None, because receive() returns None on a timeout: send True instead"
+        )
     return ValueWithUnset(what, signal.kind, codecs, max_bytes, losses).stored(value)[0]

@@ -342,7 +342,7 @@ class Arguments:
         except Exception as error:
             raise self._unserialisable(name, full_reason(error)) from error
         if hidden:
-            raise self._unserialisable(name, "it holds a NaN or an infinity, which have no form in JSON")
+            raise self._unserialisable(name, "it contains NaN or infinity, which JSON cannot represent")
         arrived, refusal = _read_back(parameter, value, encoded)
         if parameter.may_hold_models:
             if refusal:
@@ -404,7 +404,7 @@ def _no_list_error(job: str) -> JobDefinitionError:
 
 def _parameter(job: str, function: Callable[..., object], declared: inspect.Parameter, *, of_item: bool) -> Parameter:
     """Return a parameter's converter. Raises `JobDefinitionError` if its annotation rules out every call."""
-    refusal = f"argument {declared.name!r} of job {job!r} has an annotation that JSON cannot serve"
+    refusal = f"argument {declared.name!r} of job {job!r} has an unsupported annotation"
     try:
         hint = annotation_of(function, declared.name, default=_EMPTY)
     except Exception as error:
@@ -421,8 +421,8 @@ def _parameter(job: str, function: Callable[..., object], declared: inspect.Para
     required = declared.default is _EMPTY and declared.kind not in _VARIADIC
     if required and found.convert and not found.exact and (kind := uncarried_class(found.adapted.annotation)):
         raise JobDefinitionError(
-            f"{refusal}: {kind} cannot be made from JSON; take an id, a list, a dict or a dataclass instead, "
-            f"or let the worker make it with Depends(...){annotated_advice(function)}"
+            f"{refusal}: {kind} cannot be decoded from JSON; use an id, a list, a dict or a dataclass instead, or let "
+            f"the worker provide it with Depends(...){annotated_advice(function)}"
         )
     return found
 

@@ -44,7 +44,10 @@ class Codecs:
             codec = _checked(candidate)
             name = name_of("the name of a codec", codec.name)
             if name in self._codecs:
-                raise InvalidInputError(f"two codecs are named {name!r}: a payload says by the name which one it needs")
+                raise InvalidInputError(
+                    f"two codecs are named {name!r}: names must be unique, because a payload identifies its codec by "
+                    "name"
+                )
             self._codecs[name] = codec
         self.names = tuple(self._codecs)
         self.first: Codec | None = next(iter(self._codecs.values()), None)
@@ -67,7 +70,7 @@ def encoded(codec: Codec, job: str, data: bytes) -> str:
         ) from error
     if not isinstance(body, bytes):
         raise SerializationError(
-            f"the codec {codec.name!r} has encoded the arguments of job {job!r} as {type(body).__name__}, not bytes"
+            f"the codec {codec.name!r} encoded the arguments of job {job!r} as {type(body).__name__}, not bytes"
         )
     return b2a_base64(body, newline=False).decode()
 
@@ -99,6 +102,6 @@ def _as_iterable(given: object) -> Iterable[object]:
 def _checked(codec: object) -> Codec:
     if isinstance(codec, type) or not isinstance(codec, Codec):
         raise InvalidInputError(
-            f"a codec is an object with a name, encode(bytes) and decode(bytes), which {codec!r:.200} is not"
+            f"a codec must be an object with a name and the methods encode(bytes) and decode(bytes), not {codec!r:.200}"
         )
     return codec

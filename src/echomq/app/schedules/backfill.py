@@ -90,7 +90,8 @@ def planned(store: ScheduleStore, name: str, start_ms: int, end_ms: int, at_once
     integer("at_once", at_once, least=1)
     if start_ms >= end_ms:
         raise InvalidInputError(
-            f"a backfill from {utc_text(start_ms)} until {utc_text(end_ms)} covers no time: give an end after the start"
+            f"a backfill from {utc_text(start_ms)} until {utc_text(end_ms)} covers no time: the end must be after the "
+            "start"
         )
     return _planned(store, name, start_ms, end_ms, at_once)
 
@@ -99,16 +100,19 @@ def _planned(store: ScheduleStore, name: str, start_ms: int, end_ms: int, at_onc
     records: ScheduleRecords = yield store.look(name)
     entry, definition = registered(store.queue, name, records)
     if definition.after_end:
-        raise InvalidInputError(f"schedule {name!r} has after_end, so it has no fixed slots to backfill: use run_now")
+        raise InvalidInputError(f"schedule {name!r} uses after_end, so it has no fixed times to backfill: use run_now")
     if payload_for_slot(definition.template, 0, 0) is None:
-        raise InvalidInputError(f"schedule {name!r} is another client's, and its jobs have no slot: use run_now")
+        raise InvalidInputError(
+            f"schedule {name!r} was registered by another client library, so its jobs have no scheduled time to "
+            "backfill: use run_now"
+        )
     table, slots = timetable_of(entry, definition), list[int]()
     slot_ms = table.after(start_ms - 1)
     while slot_ms is not None and slot_ms < end_ms and slot_ms <= records.now_ms:
         if len(slots) == MAX_SLOTS:
             raise InvalidInputError(
-                f"schedule {name!r} has more than {MAX_SLOTS:,} slots in that range: "
-                f"end this backfill at {utc_text(slot_ms)}, and start another there"
+                f"schedule {name!r} has more than {MAX_SLOTS:,} scheduled times in that range: end this backfill at "
+                f"{utc_text(slot_ms)}, and start another from there"
             )
         slots.append(slot_ms)
         slot_ms = table.after(slot_ms)

@@ -59,13 +59,9 @@ class DeclaredSchedule:
         self.queue = self.sends.queue or ""
         self.name = None if name is None else name_of("the name of a schedule", name)
         if not isinstance(args, Iterable) or isinstance(args, (str, bytes)):
-            raise InvalidInputError(
-                f"args of a schedule must be a list of arguments, as in args=[5], not {args!r:.200}"
-            )
+            raise InvalidInputError(f"a schedule's args must be a list of arguments, as in args=[5], not {args!r:.200}")
         if not isinstance(kwargs, Mapping) or not all(isinstance(key, str) for key in kwargs):
-            raise InvalidInputError(
-                f"kwargs of a schedule must be a mapping of names to arguments, not {kwargs!r:.200}"
-            )
+            raise InvalidInputError(f"a schedule's kwargs must be a mapping of names to arguments, not {kwargs!r:.200}")
         self.args = tuple(args)
         self.kwargs = dict(kwargs)
         self.formerly: tuple[str, str] | Literal[False] | None = _checked_formerly(formerly)
@@ -222,8 +218,8 @@ def declared(schedule: ScheduleOption | None) -> tuple[DeclaredSchedule, ...]:
     names = [entry.name for entry in found]
     for name in names:
         if names.count(name) > 1:
-            clash = "one name, the job's own" if name is None else f"the name {name!r}"
-            raise JobDefinitionError(f"two schedules of a job have {clash}: give each another name=...")
+            clash = "the same default name (the job's name)" if name is None else f"the name {name!r}"
+            raise JobDefinitionError(f"two schedules of a job have {clash}: set a different name=... on each")
     return tuple(found)
 
 
@@ -234,6 +230,6 @@ def check_arguments(job: str, function: Callable[..., object], schedules: tuple[
             signature_of(function).bind(*entry.args, **entry.kwargs)
         except TypeError as error:
             raise JobDefinitionError(
-                f"job {job!r} cannot run by schedule={entry!r}: {error}; give its arguments defaults, or say them with "
-                f"{type(entry).__name__}(..., args=(...), kwargs={{...}})"
+                f"job {job!r} cannot run with schedule={entry!r}: {error}; give the job's parameters defaults, or "
+                f"pass the arguments with {type(entry).__name__}(..., args=(...), kwargs={{...}})"
             ) from None

@@ -159,11 +159,11 @@ def check_options(timing: Timing, options: SendOptions) -> None:
     Some options are never allowed on a schedule. `expires` must also be longer than the jitter, or a run could expire
     before it is due.
     """
-    if refusal := options.refusal(Use.SCHEDULE, "no occurrence can have"):
+    if refusal := options.refusal(Use.SCHEDULE, "a schedule's runs cannot have"):
         raise InvalidInputError(f"the schedule has {refusal}")
     jitter_ms = timing.definition.jitter_ms
     if options.expires_ms is not None and options.expires_ms <= jitter_ms:
         raise InvalidInputError(
-            f"expires of {options.expires_ms / 1_000:g} s counts from the slot, and its jitter can put an occurrence "
-            f"off by {jitter_ms / 1_000:g} s: make expires longer than that"
+            f"expires is {options.expires_ms / 1_000:g} s and counts from the scheduled time, but jitter can delay a "
+            f"run by {jitter_ms / 1_000:g} s: make expires longer than the jitter"
         )

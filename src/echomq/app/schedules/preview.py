@@ -33,7 +33,10 @@ def read_calendars(timing: Timing, now_ms: int) -> Timing:
         if slot_ms is None or slot_ms < from_ms + _CALENDAR_VALID_MS:
             return replace(timing, definition=definition, calendars=())
         from_ms = slot_ms
-    raise InvalidInputError("exclude leaves the schedule no slot: its function or calendar must name the days off")
+    raise InvalidInputError(
+        "exclude removes every scheduled time: its function or calendar must select the days to skip, not the days to "
+        "run"
+    )
 
 
 def text_of(timing: Timing) -> str:
@@ -47,7 +50,7 @@ def text_of(timing: Timing) -> str:
 def next_slots(timing: Timing, count: int, now_ms: int) -> list[datetime]:
     """Return up to `count` slots from now on."""
     definition, base_ms = timing.definition, _base_ms(timing, now_ms)
-    count = min(integer("the count of preview", count, least=0, most=_MAX_RUNS), definition.max_runs or count)
+    count = min(integer("the count passed to preview()", count, least=0, most=_MAX_RUNS), definition.max_runs or count)
     after_ms = max(now_ms, (definition.start_ms or 0) - 1)
     if definition.every_ms is not None and timing.base_ms is None:
         after_ms = base_ms - 1

@@ -395,19 +395,24 @@ def datetime_of(at_ms: int | None) -> datetime | None:
 def _never_runs_error(name: str, definition: ScheduleDefinition, now_ms: int) -> InvalidInputError:
     end, now = datetime_of(definition.end_ms), datetime_of(now_ms)
     if end is None or now is None:
-        return InvalidInputError(f"schedule {name!r} would never run: no slot follows its start; give an earlier start")
-    why = "has passed" if end < now else "comes before its first slot"
+        return InvalidInputError(
+            f"schedule {name!r} would never run: it has no scheduled time after its start; choose an earlier start"
+        )
+    why = "has passed" if end < now else "is before its first scheduled time"
     return InvalidInputError(
         f"schedule {name!r} would never run: its end, {end.isoformat()}, {why} (it is {now.isoformat()} on the "
-        "server's clock); give a later end, or leave it out"
+        "server's clock); choose a later end, or omit it"
     )
 
 
 def _unreadable_error(queue: str, name: str) -> InvalidInputError:
     return InvalidInputError(
-        f"schedule {name!r} of queue {queue!r} has a record that cannot be read: register it anew, or cancel it"
+        f"the stored record of schedule {name!r} in queue {queue!r} cannot be read: register the schedule again, or "
+        "cancel it"
     )
 
 
 def _conflict_error(name: str) -> EchoMQError:
-    return EchoMQError(f"schedule {name!r} changed {_TRIES} times while it was read: is something re-registering it?")
+    return EchoMQError(
+        f"schedule {name!r} changed {_TRIES} times while it was being read: is another process re-registering it?"
+    )

@@ -121,7 +121,7 @@ class Schedule:
 
     def __init__(self, mq: Client, name: str, queue: str) -> None:
         if not isinstance(name, str) or not name:
-            raise InvalidInputError(f"the name of a schedule must be text, at least one character, not {name!r:.200}")
+            raise InvalidInputError(f"the name of a schedule must be a non-empty string, not {name!r:.200}")
         self.mq = mq
         self.name = name
         self._queue = queue

@@ -61,7 +61,7 @@ class AlwaysEager(Eager):
     def _settle(self, job: EagerJob, value: object) -> tuple[bool, list[Callback | None]]:
         again, callbacks = super()._settle(job, value)
         if job.ending.state is State.DEAD:
-            log.error("%s is dead: %s", job.id, job.ending.error, extra={"job_id": job.id})
+            log.error("job %s is dead: %s", job.id, job.ending.error, extra={"job_id": job.id})
         return again, callbacks
 
     def _forget_old_jobs(self) -> None:

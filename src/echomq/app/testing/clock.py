@@ -71,7 +71,10 @@ class Clock:
     def _span_ms(self, span: Seconds | None, parts: SpanDict) -> int:
         more_ms = nonnegative_ms("advance", duration("advance", span, parts))
         if self._ahead_ms + more_ms > MAX_SHIFT_MS:
-            raise InvalidInputError(f"advance: {self.ahead} and {timedelta(milliseconds=more_ms)} are beyond 20 years")
+            raise InvalidInputError(
+                f"the test clock is already {self.ahead} ahead, and advancing it by {timedelta(milliseconds=more_ms)} "
+                "would exceed the limit of 20 years"
+            )
         return more_ms
 
     def _advance(self, more_ms: int) -> Plan[MovedTimes]:

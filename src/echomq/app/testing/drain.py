@@ -269,12 +269,11 @@ async def _serve(worker: Worker, ends_at: float | None, limit_s: float | None, j
         return
     active = sum(consumer.in_hand for consumer in worker.consumers)
     await _stop_at_once(worker, serving)
-    newest = "; the last that ended: " + ", ".join(map(str, job_log.runs[-3:])) if job_log.runs else ""
+    newest = "; the most recent runs: " + ", ".join(map(str, job_log.runs[-3:])) if job_log.runs else ""
     raise DrainTimeoutError(
-        f"drain is not done after {timedelta(seconds=limit_s or 0)}: "
-        f"{counted(len(job_log.runs), 'run has', 'runs have')} ended, "
-        f"{counted(active, 'job was active and is', 'jobs were active and are')} "
-        f"handed back{newest}; give it another timeout=, or end what goes on for ever"
+        f"drain did not finish within {timedelta(seconds=limit_s or 0)}: {counted(len(job_log.runs), 'run', 'runs')} "
+        f"finished, {counted(active, 'active job was', 'active jobs were')} returned to the queue{newest}; pass a "
+        "longer timeout=, or look for a job that never finishes"
     )
 
 

@@ -316,7 +316,7 @@ class Eager(Trial):
                         self._run(callback, loop)
                 return Cancellation.DEAD
             case _:
-                raise _no_server(f"the verb {call.verb!r}")
+                raise _no_server(f"the operation {call.verb!r}")
 
     # Methods that run jobs
 
@@ -549,7 +549,8 @@ class Eager(Trial):
 
 def _no_server(what: str) -> EagerError:
     return EagerError(
-        f"{what} needs a server, and in mq.eager() there is none: each job has run when it is sent; use mq.testing()"
+        f"{what} needs a server, but mq.eager() has none and runs each job as soon as it is sent; use mq.testing() "
+        "instead"
     )
 
 

@@ -74,8 +74,8 @@ class Enqueued:
     def __str__(self) -> str:
         where = f" in {self.queue}" + (f", lane {self.lane}" if self.lane is not None else "")
         when = "" if self.run_at is None else f", at {self.run_at.isoformat(timespec='milliseconds')}"
-        held_back = ", held for its children" if self.state is State.AWAITING_CHILDREN else ""
-        return f"{self.name or 'a payload of no app'}{_arguments_text(self.args, self.kwargs)}{where}{when}{held_back}"
+        held_back = ", waiting for its children" if self.state is State.AWAITING_CHILDREN else ""
+        return f"{self.name or 'a raw payload'}{_arguments_text(self.args, self.kwargs)}{where}{when}{held_back}"
 
 
 def _arguments_text(args: Sequence[object], kwargs: Mapping[str, object]) -> str:
@@ -189,7 +189,9 @@ class ExpectedJob:
             )
         if args:
             if not isinstance(what, TimedJob):
-                raise InvalidInputError("assert_enqueued takes arguments after a job; a call has its own")
+                raise InvalidInputError(
+                    "assert_enqueued takes job arguments only after a job function, not after a call or a name"
+                )
             self._expect_call(what.s(*args))
 
     def _expect_call(self, call: Bound[Any]) -> None:
@@ -226,7 +228,7 @@ class ExpectedJob:
     def differences(self, job: Enqueued) -> list[str]:
         """Describe how `job` differs from the expected one. An empty list means it matches."""
         if job.name != self.name:
-            return [f"it is {job.name or 'no job of an app'}"]
+            return [f"it is {job.name or 'a raw payload'}"]
         found = self._argument_differences(job)
         if self._id not in (None, job.id):
             found.append(f"its id is {job.id}, not {self._id}")
@@ -294,7 +296,7 @@ def assert_found(expected: ExpectedJob, jobs: list[Enqueued], times: int | None)
         raise AssertionError(
             f"{expected} was enqueued {counted(len(matching), 'time')}, not {times}:{_listed(matching)}"
         )
-    raise AssertionError(f"{expected} was not enqueued, or waits no longer;{_nearest_job(expected, jobs)}")
+    raise AssertionError(f"{expected} was not enqueued, or is no longer waiting;{_nearest_job(expected, jobs)}")
 
 
 def assert_none_found(expected: ExpectedJob, jobs: list[Enqueued]) -> None:
@@ -306,14 +308,17 @@ def assert_none_found(expected: ExpectedJob, jobs: list[Enqueued]) -> None:
 
 def _nearest_job(expected: ExpectedJob, jobs: list[Enqueued]) -> str:
     if not jobs:
-        return " no job waits at all"
+        return " no jobs are waiting"
     same = [(expected.differences(job), job) for job in jobs if job.name == expected.name]
     if same:
         same.sort(key=lambda pair: len(pair[0]))
         lines = [f"\n  {job}\n    {'; '.join(differences)}" for differences, job in same[:_SHOWN]]
         more = len(same) - len(lines)
-        return " the nearest:" + "".join(lines) + (f"\n  and {more} more of that name" if more > 0 else "")
-    return f" of that name none waits; there are {nearest(expected.name, {job.name for job in jobs})}:{_listed(jobs)}"
+        return " closest matches:" + "".join(lines) + (f"\n  and {more} more with that name" if more > 0 else "")
+    return (
+        " no job with that name is waiting; nearest: "
+        f"{nearest(expected.name, {job.name for job in jobs})}:{_listed(jobs)}"
+    )
 
 
 def _listed(jobs: list[Enqueued]) -> str:
@@ -322,4 +327,4 @@ def _listed(jobs: list[Enqueued]) -> str:
 
 
 def _shown(named: Mapping[str, object], name: str) -> str:
-    return f"{named[name]!r:.200}" if name in named else "not there"
+    return f"{named[name]!r:.200}" if name in named else "missing"

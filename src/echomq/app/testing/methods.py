@@ -70,7 +70,9 @@ class MethodsForTests(App):
         if not flag("eager", eager):
             return ServerTrial(self, url)
         if url is not None:
-            raise InvalidInputError("testing takes a server, or eager=True, which has none; not both")
+            raise InvalidInputError(
+                "testing() takes either a server or eager=True, not both, because eager mode uses no server"
+            )
         return self.eager()
 
     def eager(self, *, raise_errors: bool = False) -> Eager:
@@ -149,7 +151,7 @@ class MethodsForTests(App):
         except RuntimeError:
             pass
         else:
-            raise InvalidInputError("drain_blocking would stop the event loop that it is called on: await mq.drain()")
+            raise InvalidInputError("drain_blocking() would block the running event loop: use await mq.drain() instead")
         test = self._running_test("mq.drain()")
         with draining(callers_connections(), concurrency) as at_once:
             return test.internal_drain_blocking(DrainOptions(retries, schedules, raise_errors, at_once, timeout))
@@ -249,5 +251,5 @@ class MethodsForTests(App):
     def _running_test(self, what: str) -> Trial:
         test = self._backend.test
         if test is None:
-            raise NotTestingError(f"{what} is for tests: use it inside of `with mq.testing():`")
+            raise NotTestingError(f"{what} works only in tests: use it inside `with mq.testing():`")
         return cast("Trial", test)

@@ -59,7 +59,9 @@ class Trial(ABC):
 
     def _use_backend(self, backend: Backend) -> None:
         if self._previous is not None:
-            raise InvalidInputError("this mq.testing() is in use, or was: begin another one")
+            raise InvalidInputError(
+                "this mq.testing() context has already been entered: call mq.testing() again for a new one"
+            )
         self._previous = self.mq.swap_backend(backend)
 
     def _restore_backend(self) -> None:

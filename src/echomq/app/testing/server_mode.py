@@ -46,7 +46,7 @@ class ServerTrial(Trial):
     def __init__(self, mq: App, where: str | Throwaway | None = None) -> None:
         super().__init__(mq)
         if where is not None and not isinstance(where, str | Throwaway):
-            raise InvalidInputError(f"testing takes the URL of a server, or a Throwaway, not {where!r:.200}")
+            raise InvalidInputError(f"testing() takes a server URL or a Throwaway, not {where!r:.200}")
         self._where = where = (os.environ.get(ENV_TEST_URL) or None) if where is None else where
         self._clock = Clock(self)
         self._requested_server = where or repr(mq.backend.connections), mq.backend.connections.fence
@@ -66,7 +66,7 @@ class ServerTrial(Trial):
     def url(self) -> str:
         """The server's URL, for programs that the test starts."""
         if self._where is None:
-            raise InvalidInputError("the test's server does not run: use it in `with mq.testing():`")
+            raise InvalidInputError("the test server is not running: read its URL inside `with mq.testing():`")
         return self._where if isinstance(self._where, str) else self._where.url
 
     @property

@@ -49,13 +49,15 @@ class Throwaway:
         self._tests = set[object]()
 
     def __repr__(self) -> str:
-        return f"<throwaway server at {self._url or 'no address: it does not run'}>"
+        return f"<throwaway server at {self._url or 'no address (not running)'}>"
 
     @property
     def url(self) -> str:
         """The server's URL. Raises `InvalidInputError` if it is not running."""
         if not self._url:
-            raise InvalidInputError("the throwaway server does not run: use it in `with Throwaway() as server:`")
+            raise InvalidInputError(
+                "the throwaway server is not running: read its URL inside `with Throwaway() as server:`"
+            )
         return self._url
 
     def start(self) -> Self:
@@ -63,7 +65,7 @@ class Throwaway:
         from echomq.wire.embedded import EmbeddedSource
 
         if self._url:
-            raise InvalidInputError(f"{self!r} was started already")
+            raise InvalidInputError(f"{self!r} is already running")
         home = Path(tempfile.mkdtemp(prefix="echomq-test-"))
         source = EmbeddedSource(home)
         try:
