@@ -61,13 +61,13 @@ class TestSpans:
     @pytest.mark.parametrize(
         ("options", "message"),
         [
-            ({}, "needs a span"),
-            ({"seconds": True}, r"\(seconds=True\) is not a span of time: give it numbers"),
-            ({"days": 10**10}, "is not a span"),
+            ({}, "needs a duration"),
+            ({"seconds": True}, r"\(seconds=True\) is not a valid duration: pass numbers"),
+            ({"days": 10**10}, "is not a valid duration"),
             ({"hours": float("nan")}, "hours=nan"),
             ({"hours": float("inf")}, "hours=inf"),
             ({"minutes": "5"}, "minutes='5'"),
-            ({"days": 10**9 - 1}, r"is 86399999913600 s; at most 9002801208229887 ms are allowed"),
+            ({"days": 10**9 - 1}, r"is 86399999913600 s; the maximum is 9002801208229887 ms"),
         ],
     )
     def test_missing_or_invalid_duration_keywords_are_rejected(self, make, options, message) -> None:
@@ -85,7 +85,7 @@ class TestSpans:
             make(minuets=5)
 
     def test_duration_above_the_maximum_is_rejected(self, make) -> None:
-        with pytest.raises(InvalidInputError, match=r"is 86399999999999\.999999 s; at most 9002801208229887 ms"):
+        with pytest.raises(InvalidInputError, match=r"is 86399999999999\.999999 s; the maximum is 9002801208229887 ms"):
             make(timedelta.max)
 
     def test_timedelta_combined_with_unit_keywords_is_rejected(self, make) -> None:
@@ -139,5 +139,5 @@ def test_pandas_nat_is_rejected_with_a_specific_error() -> None:
     def remind(when: datetime | None) -> None: ...
 
     for use in (remind.at, remind.s):
-        with pytest.raises(InvalidInputError, match=r"pandas\.NaT.* a missing time"):
+        with pytest.raises(InvalidInputError, match=r"pandas\.NaT.*a missing time"):
             use(NaTType(1, 1, 1))

@@ -175,7 +175,7 @@ def test_unreadable_queue_does_not_hide_other_queues(server: Server, caplog: pyt
         assert {key[1] for key in scrape() | scrape() if key[1:] and key[0] != "problem"} == {"mail"}
         raw.execute("SET", keys("mail").history, "in the way")
         assert scrape()["jobs", "mail", "pending"] == 1
-    assert caplog.text.count("queue broken is left out") == 1
+    assert caplog.text.count("could not read queue broken; omitting it") == 1
 
 
 def test_scrape_in_eager_mode_reports_up_0(server: Server) -> None:

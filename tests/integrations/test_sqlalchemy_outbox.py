@@ -245,20 +245,22 @@ def test_deduplicated_job_stays_absent_and_its_row_is_deleted(lite: Shop) -> Non
 def test_invalid_calls_keys_and_sessions_raise_invalid_input_error(lite: Shop) -> None:
     other = EchoMQ("valkey://127.0.0.1").job(name="other")(lambda: None)
     wrong = {
-        "flows that end with one job; not Group": chain(lite.mail.s("a"), group(lite.mail.s("b"), lite.mail.s("c"))),
+        "flows that end with a single job, not Group": chain(
+            lite.mail.s("a"), group(lite.mail.s("b"), lite.mail.s("c"))
+        ),
         "calls such as": lite.mail,
-        "another EchoMQ": other.s(),
-        "only the jobs before it": lite.mail.s(previous()),
-        "sent in any order": lite.mail.debounce("k", 1).s("a"),
+        "a different EchoMQ": other.s(),
+        "has a value only in a flow": lite.mail.s(previous()),
+        "send jobs in any order": lite.mail.debounce("k", 1).s("a"),
     }
     with Session(lite.engine) as session, session.begin():
         for text, call in wrong.items():
             with pytest.raises(InvalidInputError, match=text):
                 lite.outbox.add(session, call)
         for key in ("", "a\x00", "\ud800", "k" * 201, 17):
-            with pytest.raises(InvalidInputError, match="the key of once"):
+            with pytest.raises(InvalidInputError, match="the key passed to once"):
                 lite.outbox.once(session, key)
-        with pytest.raises(InvalidInputError, match="takes a Session first, not Engine"):
+        with pytest.raises(InvalidInputError, match="takes a Session as its first argument, not Engine"):
             lite.outbox.add(lite.engine, lite.mail.s("a"))
         with pytest.raises(InvalidInputError, match="takes an Engine"):
             Outbox(lite.mq, session)
@@ -393,7 +395,7 @@ def test_ambiguous_session_binds_still_work_but_log_warnings(
     for binds, is_new in (({}, True), ({Base: lite.engine}, False)):
         with Session(other, binds=binds) as session, session.begin():
             assert lite.outbox.once(session, "paid") is is_new
-    assert warned(caplog, "several binds", "another database", "once writes in the session's default database")
+    assert warned(caplog, "several binds", "a different database", "once() writes to the session's default database")
 
 
 # Schemas

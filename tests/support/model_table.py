@@ -295,7 +295,7 @@ if PYDANTIC >= (2, 10):
 if PYDANTIC >= (2, 12):
     optional = model(str | None, Field(None, exclude_if=lambda value: value in (None, SECRET)))
     row("exclude_if", optional())
-    row("exclude_if, explicit None", optional(my_value=None), Warned("my_value is no longer in model_fie", KEEP_UNSET))
+    row("exclude_if, explicit None", optional(my_value=None), Warned("my_value is dropped from model_fie", KEEP_UNSET))
     row("exclude_if, other value", optional(my_value=SECRET), Refused("my_value is excluded"))
 
 # Aliases
@@ -322,7 +322,7 @@ row("serialization_alias, unset", optional_outgoing())
 row(
     "serialization_alias, explicit default",
     optional_outgoing(my_value=None),
-    Warned("Model.my_value is no longer in model_fields_set, so let the model write it", KEEP_UNSET),
+    Warned("Model.my_value is dropped from model_fields_set, so make the model serialise it", KEEP_UNSET),
 )
 row("validation_alias", model(int, Field(validation_alias="v"))(v=1))
 row("validation_alias with a default", model(int, Field(0, validation_alias="v"))(v=1))
@@ -475,7 +475,11 @@ row(
 row("model_serializer", FromText(id=1))
 row("model_serializer without its inverse", AsText(id=1), NOT_READ_BACK)
 row("model_serializer that omits None", Compact())
-row("model_serializer that omits an explicit None", Compact(note=None), Warned("Compact.note is no longer", KEEP_UNSET))
+row(
+    "model_serializer that omits an explicit None",
+    Compact(note=None),
+    Warned("Compact.note is dropped from", KEEP_UNSET),
+)
 row("SerializeAsAny", model(pydantic.SerializeAsAny[Cat])(my_value=Kitten()), Refused("a Kitten arrives as a Cat"))
 
 # Configuration
@@ -539,7 +543,7 @@ class Audio:
 
 def widened(dtype: str, where: str = "it") -> Warned:
     return Warned(
-        rf"{where} holds an array of {dtype} that becomes \w+64, so name the dtype, as in NDArray\[np.{dtype}"
+        rf"{where} holds an array of {dtype} that becomes \w+64, so specify the dtype, as in NDArray\[np.{dtype}"
     )
 
 

@@ -91,12 +91,12 @@ def test_sentinels_have_separate_credentials_and_tls_settings(url: str, sentinel
         ("localhost:6379", "must begin with valkey://"),
         ("valkey:h", "must begin with valkey://"),
         ("", "must begin with valkey://"),
-        ("valkey+sentinel:///main", "names no host"),
+        ("valkey+sentinel:///main", "has no host"),
         ("redis://:one@h?password=two", "one password before the '@' and another after the '?'"),
         ("redis://h?socket_timeout=soon", "socket_timeout='soon' must be a number of seconds"),
         ("valkey://h:port", "host or port"),
         ("valkey://h:70000", "host or port"),
-        ("valkey://h:0", "port 0"),
+        ("valkey://h:0", "port must be from 1 to 65535, not 0"),
         ("valkey://[::1", "host or port"),
         ("valkey://h/one", "database 'one' must be a number"),
         ("valkey://h/-1", "database '-1' must be a number"),
@@ -106,24 +106,24 @@ def test_sentinels_have_separate_credentials_and_tls_settings(url: str, sentinel
         ("redis://h?db=" + "9" * 5_000, "from 0 to 2147483647"),
         ("valkey://h/1?db=2", "two databases"),
         ("rediss://h?ssl_min_version=772", "unknown option 'ssl_min_version'"),
-        ("valkey://h?db=1&db=1", "given twice"),
-        ("valkey://h?ssl_cert_reqs=none", "needs TLS"),
-        ("rediss://h?ssl_cert_reqs=maybe", "'required' and 'none'"),
-        ("rediss://h?check_hostname=maybe", "'true' and 'false'"),
-        ("rediss://h?ssl_keyfile=/k", "needs its ssl_certfile"),
-        ("rediss://h?ssl_password=x", "needs its ssl_certfile"),
+        ("valkey://h?db=1&db=1", "appears twice"),
+        ("valkey://h?ssl_cert_reqs=none", "requires TLS"),
+        ("rediss://h?ssl_cert_reqs=maybe", "'required' or 'none'"),
+        ("rediss://h?check_hostname=maybe", "'true' or 'false'"),
+        ("rediss://h?ssl_keyfile=/k", "requires ssl_certfile"),
+        ("rediss://h?ssl_password=x", "requires ssl_certfile"),
         ("rediss://h?ssl_ca_data=/ca.pem", "for a file, use ssl_ca_certs"),
-        ("valkey://a,,b", "names no host"),
+        ("valkey://a,,b", "has no host"),
         ("valkey://a:1,b:x", "host or port"),
-        ("valkey://h?sentinel_password=x", "begin with valkey+sentinel://"),
-        ("valkey+sentinel://h/m?ssl_strict=false", "begin with valkeys+sentinel://"),
+        ("valkey://h?sentinel_password=x", "begin the URL with valkey+sentinel://"),
+        ("valkey+sentinel://h/m?ssl_strict=false", "begin the URL with valkeys+sentinel://"),
         ("sentinel://a/0;sentinel://b/0", "add ?master_name="),
-        ("sentinel://a/one?master_name=two", "must name one service"),
+        ("sentinel://a/one?master_name=two", "must name exactly one service"),
         ("sentinel://a/m/0;sentinel://b/m/1", "differ only in host and port"),
         ("valkey://h#x", "%23"),
-        ("unix://", "names no socket"),
-        ("unix:///", "names no socket"),
-        ("unix://relative/path", "is absolute"),
+        ("unix://", "has no socket path"),
+        ("unix:///", "has no socket path"),
+        ("unix://relative/path", "must be absolute"),
     ],
 )
 def test_invalid_urls_are_rejected_with_the_reason(url: str, says: str) -> None:
@@ -133,7 +133,7 @@ def test_invalid_urls_are_rejected_with_the_reason(url: str, says: str) -> None:
 
 
 def test_bytes_url_is_rejected() -> None:
-    with pytest.raises(InvalidInputError, match="must be str, not bytes"):
+    with pytest.raises(InvalidInputError, match="must be a string, not bytes"):
         parse_url(b"valkey://h")  # type: ignore[arg-type]
 
 

@@ -13,7 +13,7 @@ def nearest(name: str, known: Iterable[str]) -> str:
     """List the known names closest to `name`, for an error message. Only the start of a long name is compared."""
     names = sorted(known)
     close = get_close_matches(name[:MAX_CHARS], names, n=3, cutoff=0.5)
-    return ", ".join(f"'{printable(candidate)}'" for candidate in close or names[:6]) or "none"
+    return ", ".join(f"'{printable(candidate)}'" for candidate in close or names[:6]) or "none at all"
 
 
 def check_keywords(

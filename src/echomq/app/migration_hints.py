@@ -1,4 +1,4 @@
-"""Error hints that give EchoMQ's equivalents for names from Celery, RQ, Dramatiq and arq."""
+"""Error hints that give EchoMQ's equivalents for names from Celery, RQ, Dramatiq and arq, and for misplaced calls."""
 
 from __future__ import annotations
 
@@ -29,6 +29,18 @@ ON_HANDLES: Final = {
     "wait get_result return_value": "write job.get(), or await job.result()",
     "revoke abort": "write job.cancel()",
     "task_id job_id message_id": "write job.id",
+    **{
+        method: f"the job has already been sent; call {method}() first, as in .{method}(...).enqueue(...)"
+        for method in ("options", "after", "at", "debounce", "throttle")
+    },
+    **{
+        method: f"the job has already been sent, to run once; to repeat it, write .{method}(...).register(...)"
+        for method in ("every", "cron")
+    },
+}
+ON_SCHEDULES: Final = {
+    "enqueue": "start a schedule with .register(...), which takes the job's arguments",
+    "aenqueue": "start a schedule with await .aregister(...), which takes the job's arguments",
 }
 _KEYWORDS: Final = {
     "max_retries retries retry max_tries": "use max_attempts, which counts the first attempt too",
@@ -42,6 +54,22 @@ _KEYWORDS: Final = {
     "acks_late": "remove it, because a job always stays on the server until it has finished",
     "rate_limit": "write lane='name', lane_rate='10/s' in @mq.job(...), which applies across all workers",
 }
+_SEND_OPTIONS: Final = (
+    "queue lane priority dedup id own_id max_attempts timeout expires during result_ttl meta on_success on_failure "
+    "on_dead"
+)
+IN_CALLS: Final = {
+    **{name: text for names, text in _KEYWORDS.items() for name in names.split()},
+    **{name: f"write .options({name}=...).enqueue(...)" for name in _SEND_OPTIONS.split()},
+    **{name: f"write .{name}(...).enqueue(...)" for name in ("after", "at")},
+}
+"""Advice for an option that was passed among a job's arguments, by its keyword."""
+IN_DJANGO_CALLS: Final = {
+    **dict.fromkeys(("countdown", "delay", "eta", "run_after"), "write .using(run_after=...).enqueue(...)"),
+    **dict.fromkeys(("queue", "queue_name"), "write .using(queue_name=...).enqueue(...)"),
+    "priority": "write .using(priority=...).enqueue(...)",
+}
+"""Like `IN_CALLS`, for a Django task."""
 
 
 class _Missing:

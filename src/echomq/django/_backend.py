@@ -20,6 +20,7 @@ from echomq.app.client.job_handle import Job
 from echomq.app.client.receipts import Receipt, new_token, warn_of_new_id
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.jobs.job_function import Bound, TimedJob
+from echomq.app.payload.value_errors import SEND_AN_ID
 from echomq.django._app import ALIAS, OPTIONS, mq
 from echomq.django._framework import (
     INVALID_TASK_CLASSES,
@@ -31,7 +32,7 @@ from echomq.django._framework import (
 )
 from echomq.django._modules import import_module_of
 from echomq.django._outbox import add as add_to_outbox
-from echomq.django._results import as_json, as_sent, changed, django_time, result_of, update
+from echomq.django._results import as_json, as_sent, changed, django_time, for_signals, result_of, update
 from echomq.django._settings import misconfigured, options_of
 from echomq.django._tasks import Task, job_of, meta_of, task_named
 from echomq.identity.errors import IdError
@@ -91,7 +92,11 @@ class Backend(BaseTaskBackend):
     def enqueue(self, task: base.Task[P, R], args: Sequence[Any], kwargs: Mapping[str, Any]) -> base.TaskResult[P, R]:
         """Validate and send the task. In an atomic block of the default database, it is sent after the commit."""
         self.validate_task(task)
-        args, kwargs = as_json(args), as_json(kwargs)
+        try:
+            args, kwargs = as_json(args), as_json(kwargs)
+        except TypeError as error:
+            error.add_note(f"a task's arguments must be JSON: {SEND_AN_ID}")
+            raise
         db, has_outbox = connections[DEFAULT_DB_ALIAS], self._options.outbox
         waits = self._options.enqueue_on_commit and db.in_atomic_block
         if waits and not db.settings_dict["AUTOCOMMIT"]:
@@ -152,7 +157,7 @@ class Backend(BaseTaskBackend):
     def _announce(self, result: base.TaskResult[..., Any]) -> None:
         update(result, enqueued_at=django_time(utc_datetime(unix_ms(result.id))))
         for signal in signals("task_enqueued"):
-            signal.send(type(self), task_result=result)
+            signal.send(type(self), task_result=for_signals(result))
 
     def get_result(self, result_id: str) -> base.TaskResult[..., Any]:
         """Read a task's result from the server. Raises `TaskResultDoesNotExist`."""

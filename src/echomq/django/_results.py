@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import re
 from collections.abc import Callable, Mapping
@@ -101,9 +102,9 @@ def changed(task: base.Task[P, R], **changes: object) -> base.Task[P, R]:
     """
     if all(getattr(task, name) == value for name, value in changes.items()):
         return task
-    copy = object.__new__(type(task))
-    update(copy, **{field.name: getattr(task, field.name) for field in fields(task)} | changes)
-    return copy
+    other = object.__new__(type(task))
+    update(other, **{field.name: getattr(task, field.name) for field in fields(task)} | changes)
+    return other
 
 
 def result_of(task: base.Task[P, R], info: JobInfo) -> base.TaskResult[P, R]:
@@ -132,6 +133,16 @@ def result_of(task: base.Task[P, R], info: JobInfo) -> base.TaskResult[P, R]:
     )
     update(result, _return_value=info.result)
     return result
+
+
+def for_signals(result: base.TaskResult[P, R]) -> base.TaskResult[P, R]:
+    """Return the result to send with a signal. Receivers expect `run_after` to be a datetime, never a timedelta."""
+    when: datetime | timedelta | None = result.task.run_after
+    if not isinstance(when, timedelta) or result.enqueued_at is None:
+        return result
+    other = copy.copy(result)
+    update(other, task=changed(result.task, run_after=result.enqueued_at + max(when, timedelta(0))))
+    return other
 
 
 def update(frozen: object, **values: object) -> None:

@@ -14,11 +14,11 @@ from django.utils import timezone
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo
 from echomq.app.jobs.generators import collecting
 from echomq.app.jobs.job_context import JobContext, check_return, current_job, ending_of
-from echomq.app.jobs.retry_snooze_discard import Discard
+from echomq.app.jobs.retry_snooze_discard import Discard, warn_if_instruction
 from echomq.app.payload.depends import signature_of
 from echomq.django._app import mq, sender_of_signals
 from echomq.django._framework import base, signals
-from echomq.django._results import as_sent, as_stored, result_of, update
+from echomq.django._results import as_sent, as_stored, for_signals, result_of, update
 from echomq.identity.errors import EchoMQError
 from echomq.identity.tracebacks import traceback_text
 from echomq.protocol.replies import State
@@ -55,13 +55,14 @@ class _Run:
     def send(self, name: str) -> None:
         """Send the named Django signal. Exceptions from receivers are logged, not raised."""
         for signal in signals(name):
-            signal.send_robust(sender_of_signals(), task_result=self.result)
+            signal.send_robust(sender_of_signals(), task_result=for_signals(self.result))
 
     def returned(self, value: object) -> object:
         """Record that the task succeeded, and return the value to store as its result."""
         if self._job.cancelled and (late := self._job.internal_timeout()) is not None:
             raise late  # the worker has already failed this attempt with a timeout
         check_return(self._job)
+        warn_if_instruction(value, self._job.id, self._job.name)
         try:
             value = as_stored(value)
         except Exception as error:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from echomq.app.jobs.decorator_options import JobOptionsDict
 from echomq.app.jobs.job_function import JobFunction
+from echomq.app.migration_hints import IN_DJANGO_CALLS
 from echomq.django._app import OPTIONS, mq
 from echomq.django._framework import TASK_CLASSES, InvalidTask, TaskResultMismatch, base
 from echomq.django._results import META, choices_of
@@ -68,9 +69,10 @@ def job_of(task: base.Task[..., Any]) -> JobFunction[..., Any]:
             options["max_attempts"] = 1
         options |= {"name": name, "queue": task.queue_name, "priority": int(task.priority) or None}
         try:
-            mq.job(**options)(job_function(task, options.get("lane_by")))
+            job = mq.job(**options)(job_function(task, options.get("lane_by")))
         except EchoMQError as error:
             raise InvalidTask(f"{name}: {error}") from None
+        job.arguments.option_advice = IN_DJANGO_CALLS
         _tasks[name] = task
     return mq.jobs[name]
 

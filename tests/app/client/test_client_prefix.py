@@ -98,12 +98,15 @@ def test_declared_queues_get_the_prefix(server: Server) -> None:
 @pytest.mark.parametrize(
     ("prefix", "why"),
     [
-        ("a b", "prefix 'a b' makes no queue name"),
-        ("{x}", "prefix '{x}' makes no queue name"),
-        (5, "prefix 5 makes no queue name"),
+        ("a b", "prefix 'a b' is not valid in a queue name"),
+        ("{x}", "prefix '{x}' is not valid in a queue name"),
+        (5, "prefix 5 is not valid in a queue name"),
         (
             "team:staging",
-            "prefix 'team:staging' holds ':', which ends a prefix: use another sign, as in 'team-staging'",
+            (
+                "prefix 'team:staging' must not contain ':', which separates it from the queue name: "
+                "use another character, as in 'team-staging'"
+            ),
         ),
     ],
 )

@@ -210,13 +210,13 @@ async def test_zero_result_ttl_raises_no_result_error_without_waiting(
     for job in (await kept_not.aenqueue(), await kept_not.options(result_ttl=timedelta(0)).aenqueue(), many):
         assert not job.keeps_result
         for ask in (job.result(), asyncio.to_thread(job.get)):
-            with pytest.raises(NoResultError, match="keeps no result: its result_ttl is zero"):
+            with pytest.raises(NoResultError, match="keeps no result, because its result_ttl is zero"):
                 await ask
     # Another process does not know; it is told when the job is gone.
     other = mq.handle(many.id)
     async with working(burst=True):
         assert await kept.result(SOON) == 1
-        with pytest.raises(NoResultError, match="has left no result"):
+        with pytest.raises(NoResultError, match="has no stored result"):
             await other.result(SOON)
     with server.client() as client:
         assert client.execute("KEYS", f"{keys(queue).base}*:result") == [f"{keys(queue).job(kept.id)}:result".encode()]
@@ -228,7 +228,7 @@ async def test_removed_or_unknown_job_raises_no_result_error(mq: EchoMQ, queue: 
     job = await returning(mq, int, 1).aenqueue()
     await mq.arun(admin.remove_job(queue, job.id))
     for gone in (job, mq.handle(mint()), mq.handle(job.id, queue=f"{queue}-other")):
-        with pytest.raises(NoResultError, match=f"{gone.id} .*has left no result: it was removed"):
+        with pytest.raises(NoResultError, match=f"{gone.id} .*has no stored result: it was removed"):
             await gone.result()
         with pytest.raises(NoResultError):
             await asyncio.to_thread(gone.get)

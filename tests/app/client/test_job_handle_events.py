@@ -132,7 +132,7 @@ async def test_already_completed_job_yields_one_completed_event(mq: EchoMQ, queu
 
 async def test_events_timeout_raises_result_timeout_error(mq: EchoMQ) -> None:
     job = await mq.job(name="waits")(_nothing).aenqueue()
-    with pytest.raises(ResultTimeoutError, match=r"has not ended after 0\.05 s: it is pending"):
+    with pytest.raises(ResultTimeoutError, match=r"did not finish within 0\.05 s: it is pending"):
         async for _ in job.events(timedelta(milliseconds=50)):
             pass
     with pytest.raises(ResultTimeoutError):

@@ -191,11 +191,11 @@ def test_payload_that_is_no_envelope_or_has_a_slot_is_not_changed(mq: EchoMQ, qu
     ("when", "message"),
     [
         (NOON.replace(tzinfo=None), "is naive"),
-        (date(2040, 1, 1), "give it a time and a zone"),
+        (date(2040, 1, 1), "add a time and a time zone"),
         ("tomorrow", "fromisoformat"),
         (60, "an aware datetime or a timedelta, not int"),
         (None, "not NoneType"),
-        (timedelta.max, "at most"),
+        (timedelta.max, "the maximum is"),
     ],
 )
 def test_invalid_time_is_refused(mq: EchoMQ, when: Any, message: str) -> None:

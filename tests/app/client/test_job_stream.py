@@ -123,7 +123,7 @@ def test_listener_past_its_timeout_gets_the_last_items_of_a_job_that_dies(mq: Ec
 def test_idle_sse_sends_keep_alive_comments_and_ends_on_timeout(mq: EchoMQ, monkeypatch) -> None:
     job = say(mq)
     assert [*job.stream(0).sse_blocking()] == []
-    with pytest.raises(ResultTimeoutError, match=r"after 0\.01 s: it is pending"):
+    with pytest.raises(ResultTimeoutError, match=r"within 0\.01 s: it is pending"):
         list(job.stream(0.01))
     monkeypatch.setattr("echomq.app.client.job_stream._KEEP_ALIVE_S", 0.01)
     body = job.stream().sse_blocking()

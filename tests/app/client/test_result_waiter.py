@@ -170,7 +170,7 @@ async def test_result_arrives_by_polling_when_acl_forbids_subscribing(
         async with EchoMQ(address, default_queue=queue) as mq:
             job = await number(mq).aenqueue(1)
             waiting = asyncio.ensure_future(job.result(SOON))
-            await until(lambda: "cannot subscribe to results" in caplog.text)
+            await until(lambda: "could not subscribe to results" in caplog.text)
             await finish(mq, queue, job)
             assert await waiting == 1
     finally:
@@ -181,7 +181,7 @@ async def test_result_arrives_by_polling_when_acl_forbids_subscribing(
 async def test_result_timeout_error_reports_the_state_and_leaves_the_job_unchanged(mq: EchoMQ, queue: str) -> None:
     job = await number(mq).aenqueue(1)
     for timeout in (timedelta(milliseconds=1), timedelta(0), timedelta(milliseconds=50)):
-        with pytest.raises(ResultTimeoutError, match=f"{job.id} .*has not ended after .* s: it is pending") as caught:
+        with pytest.raises(ResultTimeoutError, match=f"{job.id} .*did not finish within .* s: it is pending") as caught:
             await job.result(timeout)
         assert caught.value.state is State.PENDING
         assert isinstance(caught.value, TimeoutError)
@@ -201,7 +201,7 @@ async def test_a_timeout_between_attempts_says_where_to_find_the_error(mq: EchoM
 
     job = await fails.aenqueue()
     await Worker(mq, burst=True).serve()
-    with pytest.raises(ResultTimeoutError, match=r"for a retry; job\.info\(\)\.why .* job\.info\(\)\.error"):
+    with pytest.raises(ResultTimeoutError, match=r"for a retry; see job\.info\(\)\.why .* job\.info\(\)\.error"):
         await job.result(0)
     info = await job.ainfo()
     assert "its retry is not due before" in str(info.why)
@@ -365,7 +365,9 @@ async def test_a_failure_has_the_text_of_the_workers_traceback(mq: EchoMQ, worki
 
     async with working():
         job = await fails.aenqueue("way")
-        with pytest.raises(JobFailed, match=rf"job {job.id} \(fails\) of .* failed at attempt 2: ValueError: no\nway"):
+        with pytest.raises(
+            JobFailed, match=rf"job {job.id} \(fails\) in queue .* failed on attempt 2: ValueError: no\nway"
+        ):
             await job.result(SOON)
         with pytest.raises(JobFailed) as caught:
             await asyncio.to_thread(job.get)
@@ -428,7 +430,7 @@ async def test_job_failed_after_max_stalled_reports_the_interrupted_attempt(mq: 
         return bool((await mq.arun(jobs.sweep(queue, max_stalled=1))).dead)
 
     await until(swept)
-    with pytest.raises(JobFailed, match="failed at attempt 1: stalled") as caught:
+    with pytest.raises(JobFailed, match="failed on attempt 1: stalled") as caught:
         await waiting
     assert caught.value.attempt == 1
 

@@ -70,7 +70,7 @@ def test_each_send_option_round_trips_or_is_rejected(mq: EchoMQ, queue: str, mai
         mail.throttle("k", 1, replace=True),
         mail.options(dedup=Dedup("k", replace=True)),
     ):
-        with pytest.raises(InvalidInputError, match="which the outbox does not take, because"):
+        with pytest.raises(InvalidInputError, match="in the outbox, which may send jobs in any order"):
             stored(each.s())
 
 

@@ -253,10 +253,10 @@ async def test_revoked_channel_permission_falls_back_to_polling_and_warns_once(s
                 early = await stream.subscribed(aiter(stream.job.stream()))
                 client.execute("ACL", "SETUSER", queue, "resetchannels")
                 both = asyncio.gather(take(early, 1), take(aiter(stream.job.stream()), 2))
-                await until(lambda: "refuses subscriptions" in caplog.text)
+                await until(lambda: "refused a subscription" in caplog.text)
                 assert await stream.write("a") == (2, False)
                 assert await both == [["a"], ["first", "a"]]
-                assert caplog.text.count("refuses subscriptions") == 1
+                assert caplog.text.count("refused a subscription") == 1
                 await until(lambda: not mq.backend.connections.listener()._reconnector._channels)
         finally:
             client.execute("ACL", "DELUSER", queue)

@@ -68,7 +68,7 @@ def test_batch_function_must_take_a_list_first_and_not_be_a_generator(mq: EchoMQ
         ({"calls": 17}, "calls"),
         ({"wait": -1}, "wait"),
         ({"wait": "soon"}, "wait"),
-        ({"schedule": Every(hours=1)}, "can have no schedule"),
+        ({"schedule": Every(hours=1)}, "cannot have a schedule"),
         ({"timeot": 1}, "timeout"),
     ],
 )
@@ -93,9 +93,9 @@ def test_batch_job_cannot_take_a_list_or_child_results_or_have_a_schedule(mq: Ec
         store.enqueue([Row(1)])
     with pytest.raises(InvalidInputError, match=r"cannot take results\(\)"):
         chord([store.s(Row(1))], store.s(results()))
-    with pytest.raises(JobDefinitionError, match="can have no schedule"):
+    with pytest.raises(JobDefinitionError, match="cannot have a schedule"):
         store.options(priority=1).every(hours=1, name="hourly")
-    with pytest.raises(JobDefinitionError, match="can have no schedule"):
+    with pytest.raises(JobDefinitionError, match="cannot have a schedule"):
         store.cron("@daily", name="daily")
 
 
@@ -156,8 +156,8 @@ def test_returning_no_results_for_one_item_fails_the_job(mq: EchoMQ, queue: str)
     ("does", "words"),
     [
         (current_job, "use current_jobs()"),
-        (lambda: current_jobs()[0].step("one", int), "steps, cursors and waits have no meaning"),
-        (lambda: current_jobs()[0].sleep("nap", 1), "steps, cursors and waits have no meaning"),
+        (lambda: current_jobs()[0].step("one", int), "steps, cursors and waits are not supported"),
+        (lambda: current_jobs()[0].sleep("nap", 1), "steps, cursors and waits are not supported"),
         (lambda: current_jobs()[0].extend(5), "extend()"),
     ],
 )
@@ -174,5 +174,5 @@ def test_single_job_apis_raise_in_a_batch_function(mq: EchoMQ, queue: str, does:
 
 
 def test_current_jobs_raises_outside_a_job() -> None:
-    with pytest.raises(InvalidInputError, match="no job runs here"):
+    with pytest.raises(InvalidInputError, match="no job is running"):
         current_jobs()

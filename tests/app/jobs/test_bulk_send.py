@@ -108,7 +108,7 @@ def test_enqueue_many_error_lists_both_sent_and_failed_jobs(mq: EchoMQ, queue: s
     conn = mq.connection()
     conn.execute("SET", f"emq:{{{queue}-other}}:pending", "not a set")
     try:
-        with pytest.raises(EnqueueManyError, match="3 of 5 jobs are sent; the first of the others failed") as caught:
+        with pytest.raises(EnqueueManyError, match="3 of 5 jobs were sent; the first failure was") as caught:
             asyncio.run(mq.aenqueue_many(calls)) if awaited else mq.enqueue_many(calls)
     finally:
         conn.execute("DEL", f"emq:{{{queue}-other}}:pending")
@@ -130,7 +130,7 @@ def test_error_raised_by_the_iterator_reports_the_jobs_already_sent(mq: EchoMQ, 
         mq.enqueue_many(calls(3))
     assert mq.run(metrics.counts(queue)).pending == 0
     with pytest.raises(
-        EnqueueManyError, match=rf"{BATCH_SIZE:,} of {BATCH_SIZE:,} jobs are sent; then making"
+        EnqueueManyError, match=rf"{BATCH_SIZE:,} of {BATCH_SIZE:,} jobs were sent; iterating over"
     ) as caught:
         mq.enqueue_many(calls(BATCH_SIZE + 1))
     assert isinstance(caught.value.__cause__, InvalidInputError)
@@ -174,11 +174,11 @@ def test_colliding_generated_ids_are_regenerated(mq: EchoMQ, queue: str, send, m
 def test_enqueue_many_rejects_non_calls_and_calls_of_another_app(mq: EchoMQ, server: Server, queue: str, send) -> None:
     with pytest.raises(InvalidInputError, match=r"takes calls such as send\.s"):
         mq.enqueue_many([send])  # type: ignore[list-item]  # the point of the test
-    with pytest.raises(InvalidInputError, match="takes many calls"):
+    with pytest.raises(InvalidInputError, match="takes a list of calls"):
         mq.enqueue_many(send.s("a"))
-    with pytest.raises(InvalidInputError, match=r"takes many calls, as in .*, not None"):
+    with pytest.raises(InvalidInputError, match=r"takes a list of calls, as in .*, not None"):
         mq.enqueue_many(None)  # type: ignore[arg-type]  # the point of the test
-    with EchoMQ(server.url) as other, pytest.raises(InvalidInputError, match="belongs to another EchoMQ"):
+    with EchoMQ(server.url) as other, pytest.raises(InvalidInputError, match="belongs to a different EchoMQ"):
         other.enqueue_many([send.s("a")])
     with pytest.raises(TypeError, match="missing a required argument: 'to'"):
         send.s()

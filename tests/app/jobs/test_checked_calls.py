@@ -33,7 +33,7 @@ def increment(job: JobContext) -> None:
         (lambda job: job.gather("a", 1, 2), "write job.gather('pack', [pack.s(1), pack.s(2)])"),
         (lambda job: job.cursor("c"), "write job.cursor('users', 0)"),
         (lambda job: job.cursor("c", 0).save(), "write cursor.save(position)"),
-        (increment, "AttributeError: cursor 'c' takes no assignment: write cursor.save("),
+        (increment, "AttributeError: cannot assign to the value of cursor 'c': call save(), as in cursor.save("),
         (lambda job: job.step("s", len), "TypeError: len() takes exactly one argument (0 given)\n"),
     ],
 )

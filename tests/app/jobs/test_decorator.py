@@ -58,7 +58,7 @@ def two() -> None: ...
 @pytest.mark.parametrize(
     ("first", "second", "why"),
     [
-        ({"name": "a"}, {"name": "a"}, r"two jobs are named 'a', one \(.*\) and two \(.*\): give one of them another"),
+        ({"name": "a"}, {"name": "a"}, r"two jobs are named 'a', one \(.*\) and two \(.*\): set a different name"),
         ({"name": "a", "aliases": ["old"]}, {"name": "old"}, "'old' is an alias of the job 'a', one .* the name of"),
         ({"name": "a"}, {"name": "b", "aliases": ["a"]}, "'a' is the name of the job 'a', one .* an alias of the job"),
         ({"name": "a", "aliases": ["old"]}, {"name": "b", "aliases": ["old"]}, "'old' is an alias of .* an alias of"),
@@ -113,20 +113,24 @@ def test_decorator_timeout_applies_unless_the_send_overrides_it(mq: EchoMQ) -> N
 @pytest.mark.parametrize(
     ("options", "error", "why"),
     [
-        ({"timeout": timedelta(0)}, InvalidInputError, "timeout needs a span of time above zero"),
+        ({"timeout": timedelta(0)}, InvalidInputError, "timeout needs a positive duration"),
         ({"timeout": "5"}, InvalidInputError, "timeout must be a timedelta"),
-        ({"expires": timedelta(-1)}, InvalidInputError, "expires needs a span of time above zero"),
+        ({"expires": timedelta(-1)}, InvalidInputError, "expires needs a positive duration"),
         ({"lane": ""}, InvalidInputError, "lane"),
         ({"meta": [1]}, InvalidInputError, "meta must be a mapping"),
         (
             {"aliases": "old"},
             JobDefinitionError,
-            r"aliases must be a list of names, not a text; write aliases=\['old'\]",
+            r"aliases must be a list of names, not a string; write aliases=\['old'\]",
         ),
         ({"aliases": 5}, JobDefinitionError, "aliases must be a list of names, not 5"),
-        ({"aliases": [5]}, InvalidInputError, "an alias of a job must be str"),
-        ({"aliases": [""]}, InvalidInputError, "an alias of a job"),
-        ({"tries": 5}, TypeError, "job[(][)] got an unexpected keyword argument 'tries'; it takes name, aliases, "),
+        ({"aliases": [5]}, InvalidInputError, "a job's alias must be str"),
+        ({"aliases": [""]}, InvalidInputError, "a job's alias"),
+        (
+            {"tries": 5},
+            TypeError,
+            "job[(][)] got an unexpected keyword argument 'tries'; valid keywords are name, aliases, ",
+        ),
         ({"max_attempt": 5}, TypeError, "'max_attempt'; did you mean max_attempts"),
     ],
 )
@@ -141,7 +145,7 @@ def test_default_max_payload_is_one_mebibyte(mq: EchoMQ) -> None:
 
     work.enqueue("a" * (1024 * 1024 - 100))
     with pytest.raises(
-        PayloadTooLargeError, match=r"job 'work' is 1,048,6\d\d bytes; at most 1,048,576 are allowed: keep"
+        PayloadTooLargeError, match=r"job 'work' is 1,048,6\d\d bytes; at most 1,048,576 are allowed: store"
     ):
         work.enqueue("a" * (1024 * 1024))
 
@@ -200,7 +204,7 @@ def test_a_queue_that_the_app_declares_is_served(server: Server, queue: str) -> 
 @pytest.mark.parametrize(
     ("queues", "why"),
     [
-        ("ops", r"queues must be a list of names, not a text; write queues=\['ops'\]"),
+        ("ops", r"queues must be a list of names, not a string; write queues=\['ops'\]"),
         (5, "queues must be a list of names, not 5"),
         (["a b"], "queue name 'a b'"),
         ([5], "queue name must be str"),

@@ -270,7 +270,7 @@ def bad(mq: EchoMQ):
     assert flow(bind.s([]), [page.s(1)]).on_death is OnDeath.FAIL_PARENT
     return {
         "one call for many": (lambda: flow(bind.s([]), page.s(1)), "must be a list of calls"),
-        "no call": (lambda: flow(bind.s([]), [page]), "made of calls such as send.s"),
+        "no call": (lambda: flow(bind.s([]), [page]), "must consist of calls such as send.s"),
         "a key": (
             lambda: flow(bind.s([]), [page.options(dedup="k").s(1)]),
             "job .page. .* has a deduplication key, .* leave out dedup=...",
@@ -278,7 +278,7 @@ def bad(mq: EchoMQ):
         "too deep": (lambda: flow(bind.s([]), [deep]), "^the flow of job .bind. .* 101 levels deep; at most 100"),
         "previous of two": (
             lambda: flow(bind.s(previous()), [page.s(1), page.s(2)]),
-            r"^argument .pages. of job .bind. .* is previous\(\), .* 2 jobs .* take results\(\)",
+            r"^argument .pages. of job .bind. .* is previous\(\), .* there are 2: use results\(\)",
         ),
         "two groups": (lambda: chain(group(page.s(1)), group(page.s(2))), "a group cannot follow a group"),
         "nothing before it": (
@@ -287,10 +287,10 @@ def bad(mq: EchoMQ):
         ),
         "alone": (
             lambda: mq.enqueue_many([page.s(previous())]),
-            r"^argument .number. of job .page. .* previous\(\), .*: put it into",
+            r"^argument .number. of job .page. .* previous\(\), .*: send the job as part of one",
         ),
-        "no flow": (lambda: page.enqueue(previous()), r"previous\(\) is known only in a flow"),
-        "inside a value": (lambda: bind.s([previous()]), r"previous\(\) is known only in a flow"),
+        "no flow": (lambda: page.enqueue(previous()), r"previous\(\) can be used only in a flow"),
+        "inside a value": (lambda: bind.s([previous()]), r"previous\(\) can be used only in a flow"),
         "another app": (
             lambda: flow(bind.s([]), [stranger.s(1)]).enqueue(),
             "^job .page. of queue .default. belongs to another EchoMQ",

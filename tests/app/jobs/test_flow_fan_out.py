@@ -148,11 +148,13 @@ def test_worker_finishes_adding_a_flow_after_its_sender_dies(
 
 def test_oversized_too_deep_or_ambiguous_chain_is_rejected(mq: EchoMQ) -> None:
     step = mq.job(name="step")(lambda number=0: number)
-    with pytest.raises(InvalidInputError, match="a group of 1,001 follows a step of a chain; at most 1,000"):
+    with pytest.raises(
+        InvalidInputError, match="a group of 1,001 jobs follows another step in a chain, but at most 1,000"
+    ):
         chain(step.s(), group([step.s()] * 1_001))
     with pytest.raises(InvalidInputError, match="is 101 levels deep; at most 100"):
         chain(*[step.s()] * 101)
     with pytest.raises(InvalidInputError, match="a group cannot follow a group"):
         chain(group(step.s(), step.s()), flow(step.s(), [step.s(), step.s()]))
-    with pytest.raises(InvalidInputError, match="2 jobs are before it"):
+    with pytest.raises(InvalidInputError, match="one preceding job, but there are 2"):
         chain(step.s(), group(step.s(), step.s()), step.s(previous()))

@@ -225,7 +225,7 @@ def test_empty_group_or_chord_is_allowed_only_at_the_start_of_a_chain(mq: EchoMQ
     burst(mq)
     assert [each.get(10) for each in (*sent, nested)] == ["total()", "total()", "one", "then(total())"]
     for empty in (group(), chord([], total)):
-        with pytest.raises(InvalidInputError, match="an empty group or chord can only begin a chain"):
+        with pytest.raises(InvalidInputError, match="an empty group or chord can only be the first step of a chain"):
             chain(say.s("a"), empty)
 
 

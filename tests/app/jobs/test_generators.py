@@ -70,7 +70,7 @@ def test_duplicate_name_error_shows_the_source_location_of_both_generators(mq: E
 
 
 def test_partial_of_a_generator_works_but_requires_an_explicit_name(mq: EchoMQ) -> None:
-    with pytest.raises(JobDefinitionError, match="no name of its own"):
+    with pytest.raises(JobDefinitionError, match="has no name: set one"):
         mq.job(functools.partial(lines, 1))
     job = mq.job(name="one")(functools.partial(lines, 1)).enqueue()
     burst(mq)

@@ -189,7 +189,7 @@ async def test_worker_nested_in_a_job_does_not_change_the_outer_current_job(mq: 
 
 
 def test_current_job_raises_outside_a_job() -> None:
-    with pytest.raises(InvalidInputError, match="no job runs here"):
+    with pytest.raises(InvalidInputError, match="no job is running"):
         current_job()
 
 
@@ -214,7 +214,7 @@ async def test_direct_call_of_a_job_function_creates_no_job_context(mq: EchoMQ, 
         thread.start()
         thread.join()
 
-    with pytest.raises(InvalidInputError, match="no job runs here"):
+    with pytest.raises(InvalidInputError, match="no job is running"):
         inner()
     await outer.aenqueue()
     async with working():
@@ -307,9 +307,9 @@ async def test_blocking_progress_call_in_an_async_job_warns(mq: EchoMQ, working)
 @pytest.mark.parametrize(
     ("value", "why"),
     [
-        (None, "progress must be a number or text, not NoneType"),
-        (True, "progress must be a number or text, not bool"),
-        ({"a": 1}, "progress must be a number or text, not dict"),
+        (None, "progress must be a number or a string, not NoneType"),
+        (True, "progress must be a number or a string, not bool"),
+        ({"a": 1}, "progress must be a number or a string, not dict"),
         (float("nan"), "progress must be a finite number"),
         ("\ud800", "progress is no text"),
     ],

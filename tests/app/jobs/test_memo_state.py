@@ -19,7 +19,7 @@ from support.consumer_scene import until
 from support.resuming import death, entries
 from support.servers import Server, wait_until
 
-WAITING = "its run ends after step 'slow'"
+WAITING = "waiting for step 'slow' to finish"
 
 
 @pytest.fixture(autouse=True)
@@ -310,5 +310,5 @@ def test_retry_after_a_cleanup_step_logs_a_warning_with_the_step_name(mq: EchoMQ
     job = work.enqueue()
     burst(mq)
     assert (job.info().failures, "step:undo" in entries(job)) == (2, True)
-    warnings = caplog.text.count("is retried after step 'undo' ran in an except or finally block")
+    warnings = caplog.text.count("will be retried, but step 'undo' already ran in an except or finally block")
     assert warnings == (where in ("except", "finally", "task"))

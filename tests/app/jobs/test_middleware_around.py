@@ -215,7 +215,7 @@ def test_around_hook_is_rejected_if_it_mixes_up_sync_and_async_or_does_not_yield
         def around(self, job):
             pass
 
-    with pytest.raises(InvalidInputError, match="name an async one aaround"):
+    with pytest.raises(InvalidInputError, match="rename it to aaround"):
         mq.middleware(Async)
     with pytest.raises(InvalidInputError, match="async function that yields once"):
         mq.middleware(Plain)

@@ -170,19 +170,19 @@ def test_timed_out_job_is_not_retried_if_discard_on_includes_timeout_error(mq: E
 @pytest.mark.parametrize(
     ("options", "why"),
     [
-        ({"retry_on": "ConnectionError"}, "retry_on takes a type of exception or a tuple of them, not 'Conn"),
-        ({"retry_on": [ConnectionError]}, "retry_on takes a type"),
-        ({"retry_on": ConnectionError("x")}, "retry_on takes a type"),
+        ({"retry_on": "ConnectionError"}, "retry_on must be an exception class or a tuple of them, not 'Conn"),
+        ({"retry_on": [ConnectionError]}, "retry_on must be an exception class"),
+        ({"retry_on": ConnectionError("x")}, "retry_on must be an exception class"),
         (
             {"discard_on": (ValueError, int)},
-            "discard_on takes a type of exception or a tuple of them, not <class 'int'>",
+            "discard_on must be an exception class or a tuple of them, not <class 'int'>",
         ),
         ({"retry_on": ()}, "retry_on is empty"),
-        ({"retry_on": Snooze}, "Snooze is no failure"),
-        ({"discard_on": Retry}, "Retry is no failure"),
-        ({"retry_on": ValueError, "discard_on": ValueError}, "both speak of ValueError"),
-        ({"retry_on": UnicodeError, "discard_on": ValueError}, "both speak of UnicodeError"),
-        ({"retry_on": ValueError, "max_attempts": 1}, "max_attempts=1 lets nothing be tried again"),
+        ({"retry_on": Snooze}, "cannot include Snooze"),
+        ({"discard_on": Retry}, "cannot include Retry"),
+        ({"retry_on": ValueError, "discard_on": ValueError}, "ValueError matches both"),
+        ({"retry_on": UnicodeError, "discard_on": ValueError}, "UnicodeError matches both"),
+        ({"retry_on": ValueError, "max_attempts": 1}, "retry_on has no effect with max_attempts=1"),
     ],
 )
 def test_invalid_retry_on_or_discard_on_is_rejected(mq: EchoMQ, options, why) -> None:

@@ -93,5 +93,5 @@ def test_adapted_types_round_trip_as_argument_and_result(annotation: Any, value:
 
 @pytest.mark.parametrize("annotation", [Session, list[Session], Work, SecretStr, complex])
 def test_unserializable_annotation_is_rejected_by_the_decorator(annotation: Any) -> None:
-    with pytest.raises(JobDefinitionError, match="cannot be made from JSON; take an id"):
+    with pytest.raises(JobDefinitionError, match="cannot be decoded from JSON; use an id"):
         echo_job(EchoMQ(), annotation)

@@ -269,7 +269,7 @@ def test_direct_call_must_pass_injected_arguments_explicitly() -> None:
         return f"{sent} {db.upper()}"
 
     assert work(1, "db") == work(1, db="db") == "1 DB"
-    with pytest.raises(AttributeError, match=r"'upper' of Depends\(value\), which was not filled in"):
+    with pytest.raises(AttributeError, match=r"'upper' of Depends\(value\), because only a worker injects"):
         work(1)
 
 
@@ -306,12 +306,12 @@ def test_unresolvable_or_misplaced_dependency_is_rejected_at_job_definition() ->
     def many(given: str = Depends(value), *rest: int) -> None: ...
     def only(given: str = Depends(value), /) -> None: ...
 
-    refused(more, "dependency needs_more needs an argument 'one'")
-    refused(scopes, 'dependency of_worker lives as long as the worker and needs job_scope.*scope="worker"')
-    refused(round_, "dependencies go round in a circle: circle -> circle")
-    refused(behind, r"argument 'sent' of job 'work' stands behind one that is filled in")
-    refused(many, "argument 'rest' of job 'work' stands behind")
-    refused(only, "argument 'given' of job 'work' is positional only")
+    refused(more, "dependency needs_more has a required parameter 'one'")
+    refused(scopes, 'dependency of_worker lives as long as the worker, but needs job_scope.*scope="worker"')
+    refused(round_, "circular dependency: circle -> circle")
+    refused(behind, r"argument 'sent' of job 'work' follows a dependency")
+    refused(many, "argument 'rest' of job 'work' follows a dependency")
+    refused(only, "argument 'given' of job 'work' is positional-only")
 
 
 def test_depends_rejects_a_non_callable_or_an_unknown_scope() -> None:

@@ -177,5 +177,5 @@ def test_values_that_do_not_compare_equal_to_their_copy_still_round_trip() -> No
 @pytest.mark.parametrize("annotation", [Iterable[int], OrderedDict[str, int]])
 def test_error_names_the_unsupported_generic_type(annotation: Any) -> None:
     value: Any = [] if annotation == Iterable[int] else {}
-    with pytest.raises(JobDefinitionError, match=r"(Iterable|OrderedDict) cannot be made from JSON; take"):
+    with pytest.raises(JobDefinitionError, match=r"(Iterable|OrderedDict) cannot be decoded from JSON; use"):
         through(annotation, value)

@@ -97,11 +97,13 @@ def test_each_parameter_warns_once_and_an_excluded_value_is_neither_sent_nor_log
         assert b"hunter2" not in encoding.encode(arguments, (Purge(token="hunter2"), np.ones(2, dtype)), {})
     assert caplog.messages == [
         (
-            "argument 'first' of job 'take' arrives changed: Purge.token is excluded and gets its default, so remove "
+            "argument 'first' of job 'take' will change when it is serialised: "
+            "Purge.token is excluded and gets its default, so remove "
             "exclude=True or pass the value separately"
         ),
         (
-            "argument 'second' of job 'take' arrives changed: it holds an array of int16 that becomes int64, so name "
+            "argument 'second' of job 'take' will change when it is serialised: "
+            "it holds an array of int16 that becomes int64, so specify "
             "the dtype, as in NDArray[np.int16], or set it in the model's validator"
         ),
     ]
@@ -119,7 +121,11 @@ def test_steps_in_a_loop_warn_once(mq, caplog):
 
     mq.job(name="loops")(lambda: [current_job().step(f"page:{n}", fetch).token for n in range(3)]).enqueue()
     burst(mq)
-    assert caplog.text.count("arrives changed") == caplog.text.count("step 'page:0' of job 'loops' arrives") == 1
+    assert (
+        caplog.text.count("will change when it is serialised")
+        == caplog.text.count("step 'page:0' of job 'loops' will change")
+        == 1
+    )
 
 
 @pytest.mark.parametrize(("annotation", "warnings"), [(np.ndarray, 1), (NDArray[np.float64], 0)])

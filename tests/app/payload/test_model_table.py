@@ -106,7 +106,7 @@ def test_value_arrives_equal_or_its_change_is_reported(name, mq, caplog):
     burst(mq)
     for way, reader in readers:
         got = reader if isinstance(reader, EchoMQError) else attempt(reader)
-        logged = [line for line in caplog.messages if re.search(rf"job '?{way}\b.*(arrives changed|its result)", line)]
+        logged = [line for line in caplog.messages if re.search(rf"job '?{way}\b.*(will change when|its result)", line)]
         if isinstance(outcome, Refused) and way in (outcome.ways or WAYS):
             assert isinstance(got, EchoMQError), way
             # A result that doesn't fit its annotation is stored for readers of plain JSON, and the worker says why.

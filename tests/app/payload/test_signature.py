@@ -237,7 +237,7 @@ def test_payload_too_large_error_names_the_job_and_the_size() -> None:
 def test_ambiguous_union_annotation_is_rejected() -> None:
     def either(a: datetime | str) -> None: ...
 
-    with pytest.raises(JobDefinitionError, match="argument 'a' of job 'send' has an annotation"):
+    with pytest.raises(JobDefinitionError, match="argument 'a' of job 'send' has an unsupported annotation"):
         Arguments("send", either)
 
 

@@ -71,7 +71,9 @@ def taking(annotation: Any) -> Any:
 )
 def test_ambiguous_union_is_rejected_by_the_decorator(annotation: Any, says: str) -> None:
     mq = EchoMQ(NOWHERE)
-    with pytest.raises(JobDefinitionError, match=f"^argument 'value' of job 'take' has an annotation .*: .*{says}"):
+    with pytest.raises(
+        JobDefinitionError, match=f"^argument 'value' of job 'take' has an unsupported annotation: .*{says}"
+    ):
         mq.job(name="take")(taking(annotation))
     assert not mq.jobs
 
@@ -81,7 +83,9 @@ def test_ambiguous_union_is_rejected_by_the_decorator(annotation: Any, says: str
 )
 def test_mistyped_schedule_argument_is_rejected_by_the_decorator(schedule: Any) -> None:
     mq = EchoMQ(NOWHERE)
-    with pytest.raises(JobDefinitionError, match=r"job 'f' cannot run by schedule=.*: argument 'x' .* Expected `int`"):
+    with pytest.raises(
+        JobDefinitionError, match=r"job 'f' cannot run with schedule=.*: argument 'x' .* Expected `int`"
+    ):
 
         @mq.job(name="f", schedule=schedule)
         def f(x: int = 1) -> None: ...

@@ -198,7 +198,7 @@ class Broken(Zip):
     ("gives", "why"),
     [
         (OSError("no key"), "the arguments of job 'work' cannot be encoded by the codec 'zlib': no key"),
-        ("text", "the codec 'zlib' has encoded the arguments of job 'work' as str, not bytes"),
+        ("text", "the codec 'zlib' encoded the arguments of job 'work' as str, not bytes"),
     ],
 )
 def test_a_codec_that_fails_keeps_the_job_from_being_sent(server: Server, queue: str, gives: Any, why: str) -> None:
@@ -221,11 +221,11 @@ def test_codec_that_decodes_to_non_bytes_fails_the_job(server: Server, queue: st
 @pytest.mark.parametrize(
     ("codec", "why"),
     [
-        (5, "a codec is an object with a name, encode"),
-        ("zlib", "a codec is an object with a name, encode"),
-        (zlib, "a codec is an object with a name, encode"),
-        (Zip, "a codec is an object with a name, encode"),
-        ([Zip(), 5], "a codec is an object with a name, encode"),
+        (5, "a codec must be an object with a name and the methods encode"),
+        ("zlib", "a codec must be an object with a name and the methods encode"),
+        (zlib, "a codec must be an object with a name and the methods encode"),
+        (Zip, "a codec must be an object with a name and the methods encode"),
+        ([Zip(), 5], "a codec must be an object with a name and the methods encode"),
         ([Zip(), Zip()], "two codecs are named 'zlib'"),
         (Sealed("", b"x"), "the name of a codec"),
         (Sealed(5, b"x"), "the name of a codec must be str"),  # type: ignore[arg-type]  # the point of the test

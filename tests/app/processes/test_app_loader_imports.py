@@ -70,5 +70,5 @@ def test_missing_module_in_imports_stops_the_worker_from_starting() -> None:
 
 @pytest.mark.parametrize("wrong", ["shop.mail", ["shop/mail"], ["mail.py"], ["shop.*"], [pytest]])
 def test_imports_option_must_be_a_list_of_module_names(wrong: Any) -> None:
-    with pytest.raises(InvalidInputError, match=r"must be a list of names|is not the name of a module"):
+    with pytest.raises(InvalidInputError, match=r"must be a list of names|is not a module name"):
         EchoMQ("valkey://127.0.0.1", imports=wrong)

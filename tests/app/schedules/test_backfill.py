@@ -146,7 +146,7 @@ def test_reading_interval_of_a_job_without_one_fails_with_the_reason(scene: Scen
     older = scene.mq.handle(mint(), queue=scene.queue)
     scene.mq.run(jobs.enqueue(scene.queue, older.id, '{"v":1,"job":"note","max_attempts":1,"slot_ms":5}'))
     assert scene.mq.drain_blocking().dead == 2
-    assert "no schedule made it" in plain.info().error
+    assert "it was not created by a schedule" in plain.info().error
     assert "older EchoMQ" in older.info().error
 
 
@@ -332,11 +332,11 @@ async def test_abackfill_enqueues_and_deduplicates_on_a_cluster(cluster: Cluster
 @pytest.mark.parametrize(
     ("start", "end", "at_once", "cause"),
     [
-        (MARCH.replace(tzinfo=None), MARCH + DAY, 1, "start takes an aware datetime, and .* is naive"),
+        (MARCH.replace(tzinfo=None), MARCH + DAY, 1, "start takes an aware datetime, but .* is naive"),
         (MARCH, date(2025, 4, 1), 1, "end takes an aware datetime, not date"),
         ("2025-03-01", MARCH + DAY, 1, "start takes an aware datetime, not str"),
-        (MARCH + DAY, MARCH, 1, "give an end after the start"),
-        (MARCH, MARCH, 1, "give an end after the start"),
+        (MARCH + DAY, MARCH, 1, "the end must be after the start"),
+        (MARCH, MARCH, 1, "the end must be after the start"),
         *((MARCH, MARCH + DAY, wrong, "at_once") for wrong in (0, -1, 1.5, True, None, "2")),
     ],
 )
@@ -353,9 +353,9 @@ def test_backfill_refuses_unregistered_or_unsupported_schedules_and_huge_ranges(
     scene.mq.run(repeat.register(scene.queue, "foreign", every_ms=3_600_000, template=b"x", first_run_ms=2**42))
     causes = {
         "nobody": "is not registered",
-        "drifting": "has after_end",
-        "foreign": "another client's",
-        "often": "more than 10,000 slots .* at 2025-03-01.02:46:40",
+        "drifting": "uses after_end",
+        "foreign": "registered by another client",
+        "often": "more than 10,000 scheduled times .* at 2025-03-01.02:46:40",
     }
     for name, cause in causes.items():
         with pytest.raises(InvalidInputError, match=cause):
@@ -367,5 +367,5 @@ def test_backfill_accepts_exactly_max_slots_and_refuses_one_more(scene: Scene, m
     monkeypatch.setattr(backfill, "MAX_SLOTS", 3)
     schedule = daily(scene.note)
     assert len(schedule.backfill(*THREE_DAYS)) == 3
-    with pytest.raises(InvalidInputError, match="more than 3 slots"):
+    with pytest.raises(InvalidInputError, match="more than 3 scheduled times"):
         schedule.backfill(MARCH, MARCH + 3 * DAY + MS)

@@ -27,7 +27,7 @@ def test_schedule_uses_the_apps_time_zone_unless_it_sets_its_own(server: Server,
         assert send.cron("0 10 * * *", name="c", start=START, max_runs=1).preview() == [START + HOUR]
         assert send.every(HOUR, name="d", start=START, exclude=date(2090, 1, 2)).preview(1) == [START + 15 * HOUR]
         assert send.every(HOUR, name="e").text == "Every hour"
-    with pytest.raises(InvalidInputError, match="no slot lies from start to end"):
+    with pytest.raises(InvalidInputError, match="no run between start and end"):
         EchoMQ(server.url).job(name="n", schedule=only_in_tokyo)(lambda: None)
     with pytest.raises(InvalidInputError, match="nearest: Asia/Tokyo"):
         EchoMQ(server.url, tz="Tokyo")

@@ -181,9 +181,9 @@ def test_finished_schedule_stays_finished_until_max_runs_is_raised(
     for never in (send.cron("@hourly", name="over", end=past), send.every(hours=1, name="over", end=past, paused=True)):
         with pytest.raises(InvalidInputError, match=r"'over' would never run: its end, .*, has passed .* a later end"):
             never.register()
-    with pytest.raises(InvalidInputError, match=r"its end, .*, comes before its first slot"):
+    with pytest.raises(InvalidInputError, match=r"its end, .*, is before its first scheduled time"):
         send.every(hours=1, name="over", first_in=2 * HOUR, end=past + 2 * HOUR).register()
-    with pytest.raises(InvalidInputError, match="no slot follows its start"):
+    with pytest.raises(InvalidInputError, match="no scheduled time after its start"):
         send.cron("@hourly", name="over", start=datetime.max.replace(tzinfo=UTC)).register()
     assert mq.schedules() == []
     assert send.cron("@hourly", name="over").register().verdict is REGISTERED
@@ -270,7 +270,7 @@ def test_corrupt_record_raises_a_clear_error_and_can_be_replaced_or_cancelled(
                 verbs.pop()(ScheduleStore(queue, lambda: ahead_ms), "n")
             )  # a hash can say so, whatever else it says
         for verb in verbs:
-            with pytest.raises(InvalidInputError, match=rf"schedule 'n' of queue '{queue}' has a record that cannot"):
+            with pytest.raises(InvalidInputError, match=rf"record of schedule 'n' in queue '{queue}' cannot be read"):
                 mq.run(verb(ScheduleStore(queue, lambda: ahead_ms), "n"))
     assert hourly.cancel()
     assert mq.schedule("n").info() is None

@@ -297,7 +297,7 @@ def test_advance_refuses_missing_negative_or_too_large_spans(scene: Scene) -> No
         with pytest.raises(InvalidInputError, match="advance"):
             clock.advance(**wrong)
     clock.advance(days=20 * 366)
-    with pytest.raises(InvalidInputError, match="beyond 20 years"):
+    with pytest.raises(InvalidInputError, match="exceed the limit of 20 years"):
         clock.advance(days=1)
     assert clock.ahead == timedelta(days=20 * 366)
 

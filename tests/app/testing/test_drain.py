@@ -267,7 +267,7 @@ def test_drain_timeout_raises_and_hands_back_active_jobs(mq: EchoMQ, monkeypatch
     quick, stuck = forever.enqueue(1), forever.enqueue(0)
     patient = SimpleNamespace(**vars(asyncio) | {"wait": wait_from_then_on})
     monkeypatch.setattr("echomq.app.testing.drain.asyncio", patient)
-    with pytest.raises(DrainTimeoutError, match=r"after 0:00:01.*1 job was active.*forever attempt 1 done"):
+    with pytest.raises(DrainTimeoutError, match=r"within 0:00:01.*1 active job was returned.*forever attempt 1 done"):
         mq.drain_blocking(timeout=timedelta(seconds=1))
     assert stuck.state() is State.PENDING
     assert mq.enqueued()[0].failures == 0

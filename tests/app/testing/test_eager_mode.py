@@ -231,7 +231,7 @@ def test_delayed_jobs_run_immediately_and_assert_enqueued_sees_all_jobs(mq: Echo
         mq.assert_enqueued(notes.after(days=1).s("tomorrow"))
         mq.assert_enqueued(notes, times=4)
         mq.assert_not_enqueued(notes, "3")
-        with pytest.raises(EnqueueManyError, match="then making the calls failed"):
+        with pytest.raises(EnqueueManyError, match="iterating over the remaining calls raised"):
             mq.enqueue_many(call() for call in (lambda: notes.s("4"), lambda: 1 / 0))  # type: ignore[misc, return-value]
         assert ran[-1] == "4"
 

@@ -201,6 +201,6 @@ def test_loop_thread_refuses_a_blocking_call_from_its_own_loop() -> None:
         async def outer() -> int:
             return loop.run(inner())
 
-        with pytest.raises(EchoMQError, match="blocking call on the loop that it waits for never ends"):
+        with pytest.raises(EchoMQError, match="blocking call would deadlock the event loop that it runs on"):
             loop.run(outer())
         assert other.run(outer()) == loop.run(inner()) == 1

@@ -79,7 +79,7 @@ def test_mq_enqueued_includes_unknown_jobs_and_unreadable_payloads(mq: EchoMQ, s
         mq.run(jobs.enqueue(mq.queue_name("mail"), f"JOB0000000000{n}", payload))
     assert [(job.name, job.args) for job in mq.enqueued()] == [("", ()), ("stranger", (1,)), ("send", ())]
     assert [job.name for job in mq.enqueued("stranger")] == ["stranger"]
-    assert "a payload of no app()" in str(mq.enqueued()[0])
+    assert "a raw payload()" in str(mq.enqueued()[0])
     mq.assert_enqueued("stranger")
 
 
@@ -156,7 +156,7 @@ def test_assert_enqueued_times_requires_the_exact_count(mq: EchoMQ, send: Any) -
 
 
 def test_failed_assertion_lists_the_nearest_match_first(mq: EchoMQ, send: Any) -> None:
-    with pytest.raises(AssertionError, match="no job waits at all"):
+    with pytest.raises(AssertionError, match="no jobs are waiting"):
         mq.assert_enqueued(send)
     send.options(lane="x").enqueue("b", "other", copies=4)
     for n in range(6):
@@ -165,14 +165,16 @@ def test_failed_assertion_lists_the_nearest_match_first(mq: EchoMQ, send: Any) -
     with pytest.raises(AssertionError) as caught:
         mq.assert_enqueued(send, "a")
     lines = str(caught.value).splitlines()
-    assert lines[0] == "send('a') was not enqueued, or waits no longer; the nearest:"
+    assert lines[0] == "send('a') was not enqueued, or is no longer waiting; closest matches:"
     assert lines[1:3] == [f"  send('a', copies=2) in {mq.queue_name('mail')}", "    copies is 2, not 1"]
-    assert lines[-1] == "  and 3 more of that name"
+    assert lines[-1] == "  and 3 more with that name"
 
     @mq.job(name="sent")
     def sent() -> None: ...
 
-    with pytest.raises(AssertionError, match=r"of that name none waits; there are 'send':\n  send\('b', 'other'"):
+    with pytest.raises(
+        AssertionError, match=r"no job with that name is waiting; nearest: 'send':\n  send\('b', 'other'"
+    ):
         mq.assert_enqueued(sent)
     with pytest.raises(AssertionError, match=r"send\('a', copies=2\) was enqueued:\n  send"):
         mq.assert_not_enqueued(send.s("a", copies=2))
@@ -183,7 +185,7 @@ def test_drained_jobs_are_no_longer_listed_as_enqueued(mq: EchoMQ, send: Any) ->
     mq.assert_enqueued(send)
     mq.drain_blocking()
     assert mq.enqueued() == []
-    with pytest.raises(AssertionError, match="or waits no longer"):
+    with pytest.raises(AssertionError, match="or is no longer waiting"):
         mq.assert_enqueued(send)
 
 
@@ -199,7 +201,7 @@ def test_assert_enqueued_refuses_invalid_arguments(mq: EchoMQ, send: Any) -> Non
             ask()
 
     refused(InvalidInputError, lambda: mq.assert_enqueued(7), "takes a job, a call such as")  # type: ignore[arg-type]
-    refused(InvalidInputError, lambda: mq.assert_enqueued("send", 7), "takes arguments after a job")
+    refused(InvalidInputError, lambda: mq.assert_enqueued("send", 7), "takes job arguments only after a job function")
     refused(InvalidInputError, lambda: mq.assert_enqueued(send, at=datetime(2026, 1, 1)), "naive")  # noqa: DTZ001
     refused(TypeError, lambda: mq.assert_enqueued(send, 1, 2, 3), "too many positional arguments")
     refused(SerializationError, lambda: mq.assert_enqueued(send, 7), "does not fit its annotation")

@@ -89,7 +89,7 @@ async def test_cancellation_while_entering_the_testing_block_leaves_no_server() 
     with pytest.raises(asyncio.CancelledError):
         await opening
     assert mq.backend.test is None
-    with pytest.raises(InvalidInputError, match="does not run"):
+    with pytest.raises(InvalidInputError, match="is not running"):
         assert trial.url
 
 
@@ -102,7 +102,7 @@ def test_clock_drain_and_assertions_raise_outside_a_testing_block() -> None:
         lambda: mq.assert_enqueued("send"),
         lambda: mq.assert_not_enqueued("send"),
     ):
-        with pytest.raises(NotTestingError, match=r"use it inside of `with mq\.testing\(\):`"):
+        with pytest.raises(NotTestingError, match=r"use it inside `with mq\.testing\(\):`"):
             use()
 
 
@@ -115,7 +115,7 @@ def test_testing_blocks_can_nest_but_cannot_be_reentered() -> None:
             assert mq.enqueued() == []
             send.enqueue("inner")
         assert [job.args for job in mq.enqueued()] == [("outer",)]
-        with pytest.raises(InvalidInputError, match="begin another one"):
+        with pytest.raises(InvalidInputError, match="has already been entered"):
             outer.__enter__()
         assert mq.backend.test is outer
 

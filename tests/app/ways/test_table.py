@@ -407,7 +407,7 @@ def steps_of(probe: Probe, way: Way, stage: Any) -> Steps:
         case Verdict.FAILS:
             cell.does = lambda cell, job: cell.seen.append(job) or probe.does(cell, job)
             yield from cell.run()
-            assert "have no meaning" in cell.mq.handle(cell.seen[0].id, queue=cell.seen[0].queue).info().error
+            assert "are not supported" in cell.mq.handle(cell.seen[0].id, queue=cell.seen[0].queue).info().error
         case Verdict.ASIDE:
             cell.does = lambda cell, job: None
             yield from cell.run()

@@ -58,7 +58,7 @@ def texts(mq: EchoMQ, server: Server) -> Iterator[Texts]:
 
 def test_during_option_refuses_a_string_instead_of_an_hours_object(mq: EchoMQ) -> None:
     for give in (mq.job, Texts(mq).text.options):
-        with pytest.raises(InvalidInputError, match="during must be like Hours"):
+        with pytest.raises(InvalidInputError, match="during must be an Hours object"):
             give(during="09:00-17:00")
 
 

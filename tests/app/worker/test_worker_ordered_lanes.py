@@ -71,9 +71,9 @@ def books(mq: EchoMQ, server: Server) -> Iterator[Books]:
 
 def test_lane_ordered_requires_a_lane_and_refuses_lane_limit_above_1(mq: EchoMQ) -> None:
     for options, said in (
-        ({}, "lane_ordered is the order of a lane, and the job has none"),
-        ({"lane": "a", "lane_limit": 2}, "leave out lane_limit=2"),
-        ({"lane": "a", "lane_limit": math.inf}, "leave out lane_limit=inf"),
+        ({}, "lane_ordered requires a lane, but the job has none"),
+        ({"lane": "a", "lane_limit": 2}, "remove lane_limit=2"),
+        ({"lane": "a", "lane_limit": math.inf}, "remove lane_limit=inf"),
     ):
         with pytest.raises(JobDefinitionError, match=said):
             mq.job(lane_ordered=True, **options)

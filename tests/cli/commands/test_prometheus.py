@@ -31,7 +31,7 @@ def test_exporter_starts_while_the_server_is_down_and_stops_on_sigterm(
         assert b'\nechomq_jobs{queue="mail",state="pending"} 1.0\n' in over_http(url, "/metrics").body
         process.signal(signal.SIGTERM)
         assert process.wait() == 0, process.log
-    assert "echomq_up is 0 until the server can be read" in process.log
+    assert "could not read the server; reporting echomq_up as 0" in process.log
     assert "Traceback" not in process.log
 
 

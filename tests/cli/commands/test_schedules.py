@@ -105,7 +105,7 @@ def test_schedule_in_a_foreign_format_can_be_listed_run_and_cancelled(run_cli: A
     assert shop.raw.execute("ZCARD", shop.keys.pending) == 1
     assert run_cli("schedules", shop.queue, "nightly", "--pause").code == 0
     result = run_cli("schedules", shop.queue, "nightly", "--resume")
-    assert (result.code, "has a record that cannot be read: register it anew" in result.err) == (2, True)
+    assert (result.code, "cannot be read: register the schedule again" in result.err) == (2, True)
     assert run_cli("schedules", shop.queue, "nightly", "--cancel").code == 0
     assert shop.raw.execute("ZCARD", shop.keys.cron) == 0
 
@@ -245,8 +245,8 @@ def test_backfill_parses_its_times_in_the_schedules_time_zone(run_cli: Any, shop
 def test_invalid_backfill_arguments_exit_2_and_send_nothing(run_cli: Any, shop: Any, sales: Any) -> None:
     refused = {
         (*sales, "soon", "now"): "is not a time",
-        (*sales, "1d", "2d"): "give an end after the start",
-        (*sales, "9999w", "now"): "more than 10,000 slots",
+        (*sales, "1d", "2d"): "the end must be after the start",
+        (*sales, "9999w", "now"): "more than 10,000 scheduled times",
         (*sales, "2d", "1d", "--now"): "cannot be combined",
         (*sales, "2d", "1d", "--at-once", "0"): "--at-once",
         (*sales[:3], "--at-once", "2"): "needs --backfill",

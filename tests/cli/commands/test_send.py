@@ -101,7 +101,7 @@ def test_cron_and_every_flags_register_and_update_a_schedule(send: Any, run_cli:
         ("mail a --cron @daily --name n --catch-up all", "the most runs"),
         ("mail a --debounce k soon", "a span such as 30s"),
         ("mail a --debounce k 5s --after 5", "cannot be combined"),
-        ("mail a --throttle k 5s --dedup k", "each give a key"),
+        ("mail a --throttle k 5s --dedup k", "both set a key"),
         ("mail a --max-wait 5s", "--max-wait needs --debounce"),
         ("mail a --replace", "--replace needs --dedup or --throttle"),
         ("mail a --meta tenant", "write NAME=TEXT, or a JSON object"),
@@ -153,7 +153,7 @@ def test_sent_job_gets_the_lane_and_lane_limits_of_its_definition(send: Any) -> 
     for words, why in (
         ("sync", "which names its lane, is None"),
         ("sync --every 1h --name never", "which names its lane, is None"),
-        ("far 17", "give it as a keyword"),
+        ("far 17", "pass it as a keyword argument"),
         ("mail a --on-success sync", "which has lane_by"),
     ):
         result = send(*words.split())

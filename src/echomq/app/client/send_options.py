@@ -96,17 +96,17 @@ class SendOptionsDict(TypedDict, total=False):
     queue: str | None
     """The queue to send the job to."""
     lane: str | None
-    """The lane to send the job to: any printable text. The job's `lane_limit` and `lane_rate` apply to each lane."""
+    """The lane to send the job to: any printable string. The job's `lane_limit` and `lane_rate` apply to each lane."""
     priority: int | None
-    """From -100 to 100. Among the jobs of one lane, those with a higher priority start first."""
+    """The job's priority, from -100 to 100. Within a lane, a job with a higher priority starts first."""
     dedup: str | Dedup | None
-    """A key or a `Dedup`. No job is added while another job in the queue holds the key."""
+    """A deduplication key or a `Dedup`. The send is skipped while another job in the queue holds the key."""
     max_attempts: int | None
-    """How many times the job may fail before it is dead."""
+    """The maximum number of attempts, including the first. If the last one fails, the job is dead."""
     expires: Seconds | None
-    """How long after it was first due the job may still start. `math.inf` means no limit."""
+    """How long the job may still be started, counted from when it was first due. `math.inf` means no limit."""
     during: Hours | None
-    """The hours in which the job may start. Outside them, it waits."""
+    """The hours in which the job may start. Outside these hours, the job waits."""
     timeout: Seconds | None
     """How long one attempt may take. `math.inf` means no limit."""
     result_ttl: Seconds | None
@@ -116,13 +116,13 @@ class SendOptionsDict(TypedDict, total=False):
     own_id: str | None
     """Your own id for the job. While the job or its result exists, another send with this id returns that job."""
     id: str | None
-    """An id from `mint()`, so that you know it before the send. A repeated send is treated as with `own_id`."""
+    """An id from `mint()`, if you need the job's id before sending. Repeating the send works as with `own_id`."""
     on_success: JobOrName
-    """The job (options allowed) or job name to call with a `Success` after this job completes."""
+    """The callback that gets a `Success` after this job completes: a job (options allowed) or its name."""
     on_failure: JobOrName
-    """The job (options allowed) or job name to call with a `Failure` after each failed attempt."""
+    """The callback that gets a `Failure` after each failed attempt: a job (options allowed) or its name."""
     on_dead: JobOrName
-    """The job (options allowed) or job name to call with a `Failure` when this job dies for any reason."""
+    """The callback that gets a `Failure` if this job dies for any reason: a job (options allowed) or its name."""
 
 
 class Place(Enum):

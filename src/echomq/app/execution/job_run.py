@@ -24,7 +24,7 @@ from echomq.app.execution.returned_coroutines import unless_cancelled
 from echomq.app.jobs.job_context import ContextSource, JobContext
 from echomq.app.jobs.memo import Memo
 from echomq.app.jobs.memo_state import MemoState
-from echomq.app.jobs.retry_snooze_discard import Discard, Suspended
+from echomq.app.jobs.retry_snooze_discard import Discard, Suspended, warn_if_instruction
 from echomq.app.jobs.transactions import OpenTransaction
 from echomq.app.payload.encoding import Envelope, decode
 from echomq.identity.callables import is_awaitable
@@ -199,7 +199,11 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         ttl_ms = self.envelope.result_ttl_ms
         if ttl_ms is None:
             ttl_ms = self.job.defaults.result_ttl_ms
-        done = _done_without_result(ttl_ms) if value is None else Done(self.job.returns.encoded(value), ttl_ms)
+        if value is None:
+            done = _done_without_result(ttl_ms)
+        else:
+            warn_if_instruction(value, self.claimed.id, self.job.name)
+            done = Done(self.job.returns.encoded(value), ttl_ms)
         return done if self.callback_factory is None else self.ended(done)
 
     async def _raised(self, error: BaseException) -> Outcome:

@@ -85,18 +85,20 @@ def _backoff_ms(job: JobFunction[..., Any], envelope: Envelope, failures: int) -
         return delay_ms(backoff, failures)
     except BaseException:
         # The policy may be a user's function. Whatever it raises, the job must still be settled.
-        log.exception("the backoff of job %s gives no delay; it is taken as 1000 ms", job.name)
+        log.exception("the backoff of job %s did not return a valid delay; using 1000 ms", job.name)
         return 1_000
 
 
 def hint_at_short_backoff(job: JobFunction[..., Any]) -> None:
     """Log a hint if the job's backoff is so short that its milliseconds were probably meant as seconds."""
+    if job.defaults.backoff_is_seconds:
+        return
     policy = job.defaults.backoff
     while isinstance(policy, Jitter):
         policy = policy.inner
     if isinstance(policy, Fixed | Exponential) and (first_ms := delay_ms(policy, 1)) in _LOOKS_LIKE_SECONDS:
         log.info(
-            "job %s is retried after only %d ms: %s counts in milliseconds; if you meant seconds, write %d_000 or "
+            "job %s will be retried after only %d ms: %s counts in milliseconds; if you meant seconds, write %d_000 or "
             "timedelta(seconds=%d)",
             job.name,
             first_ms,

@@ -165,7 +165,7 @@ class OutputWriter:
         if not self._has_warned:
             self._has_warned = True
             _log.warning(
-                "job %s (%s): could not send items to its listeners; the job continues: %s",
+                "job %s (%s) continues, but its listeners will get no items until the server accepts them again: %s",
                 self._job.id,
                 self._job.name,
                 error,

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import logging
 from datetime import timedelta
 from typing import Final, Unpack, cast
 
 from echomq.app.times import Seconds, SpanDict, wait_ms
 from echomq.identity.errors import InvalidInputError
+
+_log: Final = logging.getLogger("echomq.worker")
 
 
 class Instruction(Exception):  # noqa: N818  (an instruction, not an error)
@@ -101,6 +104,17 @@ Cancel: Final = Cancelled
 def retry_in(error: BaseException) -> Retry | None:
     """Return `error` if it is a `Retry`. Avoids isinstance(), since an exception can override `__class__`."""
     return cast("Retry", error) if issubclass(type(error), Retry) else None
+
+
+def warn_if_instruction(returned: object, job_id: str, job_name: str) -> None:
+    """Warn if a job has returned an `Instruction` instead of raising it, as is usual with Celery's `retry()`."""
+    if issubclass(kind := type(returned), Instruction):
+        _log.warning(
+            "job %s (%s) returned %s, which has no effect unless it is raised: write `raise` instead of `return`",
+            job_id,
+            job_name,
+            kind.__name__,
+        )
 
 
 def _reason(class_name: str, reason: object) -> str:

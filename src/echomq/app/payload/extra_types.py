@@ -17,7 +17,7 @@ from typing import Any, Final, cast
 import msgspec
 
 from echomq.app.payload.arrays import is_numeric_array
-from echomq.app.payload.value_errors import NotJsonError
+from echomq.app.payload.value_errors import NotJsonError, UnsupportedObjectError
 
 # Use the base classes' methods, because a subclass may format itself differently.
 _WRITERS: Final[dict[type, Callable[[Any], object]]] = {
@@ -64,7 +64,7 @@ def written(value: object) -> object:
         return cast("Any", value).tolist()
     advice = _ADVICE.get((kind.__module__.partition(".")[0], kind.__name__))
     refusal = f"{kind.__module__}.{kind.__qualname__} is not JSON".removeprefix("builtins.")
-    raise NotJsonError(f"{refusal}; use {advice}" if advice else refusal)
+    raise NotJsonError(f"{refusal}; use {advice}") if advice else UnsupportedObjectError(refusal)
 
 
 def is_lazy_text(value: object) -> bool:

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Callable, Container, Iterable, Iterator, Sized
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sized
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
 import msgspec
 
 from echomq.app.errors import EnvelopeError, JobDefinitionError, SerializationError
+from echomq.app.migration_hints import IN_CALLS
 from echomq.app.payload.adapted_types import Adapted, may_be_model, uncarried_class
 from echomq.app.payload.annotations import annotation_of, item_type
 from echomq.app.payload.depends import annotated_advice, injected, signature_of
@@ -131,6 +132,8 @@ class Arguments:
     ) -> None:
         self.job = job
         self._function = function
+        self.option_advice: Mapping[str, str] = IN_CALLS
+        """What to write instead, for each option that a sender may mistake for a keyword argument."""
         self.needs = injected(f"job {job!r}", function)
         """The arguments that a worker fills in, which are never sent."""
         for need in self.needs.values():
@@ -255,7 +258,7 @@ class Arguments:
 
     def named(self, args: tuple[object, ...], kwargs: dict[str, object]) -> dict[str, object]:
         """Return a call's arguments by name, including defaults. Raises `TypeError` if they do not bind."""
-        bound = self._bind(args, kwargs)
+        bound = self._bind_sent(args, kwargs)
         bound.apply_defaults()
         return dict(bound.arguments)
 
@@ -313,11 +316,23 @@ class Arguments:
         except TypeError as error:
             raise TypeError(f"{self.job}(): {error}{annotated_advice(self._function)}") from None
 
+    def _bind_sent(self, args: tuple[object, ...], kwargs: dict[str, object]) -> inspect.BoundArguments:
+        """Like `_bind`, but add advice to the error if the call's only mistake is an option among its arguments."""
+        try:
+            return self._bind(args, kwargs)
+        except TypeError as error:
+            options = [name for name in kwargs if name in self.option_advice and not self.takes_keyword(name)]
+            try:
+                self._bind(args, {name: value for name, value in kwargs.items() if name not in options})
+            except TypeError:
+                raise error from None
+            raise TypeError(f"{error}; {self.option_advice[options[0]]}") from None
+
     def _iter_arguments(
         self, args: tuple[object, ...], kwargs: dict[str, object]
     ) -> Iterator[tuple[str, Parameter, object]]:
         """Yield each argument's display name, parameter and value."""
-        for name, value in self._bind(args, kwargs).arguments.items():
+        for name, value in self._bind_sent(args, kwargs).arguments.items():
             parameter = self._parameters[name]
             match self._variadic.get(name):
                 case None:
@@ -342,7 +357,7 @@ class Arguments:
         except Exception as error:
             raise self._unserialisable(name, full_reason(error)) from error
         if hidden:
-            raise self._unserialisable(name, "it contains NaN or infinity, which JSON cannot represent")
+            raise self._unserialisable(name, "it holds a NaN or an infinity, which have no form in JSON")
         arrived, refusal = _read_back(parameter, value, encoded)
         if parameter.may_hold_models:
             if refusal:

@@ -32,11 +32,16 @@ _UNION: Final = re.compile(r"type `(?P<union>.+)` is not supported$")
 _ALIKE: Final = re.compile(r"more than one (str|int|array|dict)-like")
 _KINDS: Final = {"str": "text", "int": "numbers", "array": "lists", "dict": "objects"}
 _OBJECTS: Final = ("multiple Struct types", "more than one dataclass or attrs type")
+SEND_AN_ID: Final = "send plain data instead, such as the object's id"
 _UNION_ADVICE: Final = "write one of them, or give each an argument of its own"
 
 
 class NotJsonError(TypeError):
     """A value cannot be converted to or from JSON. The message mentions only types."""
+
+
+class UnsupportedObjectError(NotJsonError):
+    """An object has no JSON form and no known replacement. An ORM's model instance is the typical case."""
 
 
 class ModelError(ValueError):
@@ -60,6 +65,8 @@ def full_reason(error: Exception) -> str:
     """Briefly explain why a value could not be encoded or decoded. The text may quote the value."""
     if isinstance(error, RecursionError):
         return _TOO_DEEP
+    if isinstance(error, UnsupportedObjectError):
+        return f"{cut(str(error))}; {SEND_AN_ID}"
     return cut(str(error)) or type(error).__name__
 
 

@@ -8,6 +8,7 @@ from datetime import datetime
 from functools import cached_property
 from typing import Generic, ParamSpec, Protocol, TypeVar, cast
 
+from echomq.app import migration_hints
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
 from echomq.app.client.lane_options import in_lane
@@ -167,3 +168,6 @@ def check_options(timing: Timing, options: SendOptions) -> None:
             f"expires is {options.expires_ms / 1_000:g} s and counts from the scheduled time, but jitter can delay a "
             f"run by {jitter_ms / 1_000:g} s: make expires longer than the jitter"
         )
+
+
+migration_hints.advise_on(JobSchedule, migration_hints.ON_SCHEDULES)

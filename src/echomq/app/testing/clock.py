@@ -72,8 +72,8 @@ class Clock:
         more_ms = nonnegative_ms("advance", duration("advance", span, parts))
         if self._ahead_ms + more_ms > MAX_SHIFT_MS:
             raise InvalidInputError(
-                f"the test clock is already {self.ahead} ahead, and advancing it by {timedelta(milliseconds=more_ms)} "
-                "would exceed the limit of 20 years"
+                f"the test clock is already {self.ahead} ahead, and advance() by another "
+                f"{timedelta(milliseconds=more_ms)} would exceed the limit of 20 years"
             )
         return more_ms
 

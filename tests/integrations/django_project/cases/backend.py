@@ -112,6 +112,37 @@ class Results(Committing):
         with pytest.raises(exceptions.TaskException, match="datetime or a timedelta, not 60"):
             tasks.echo.using(run_after=60)
 
+    def test_signals_carry_a_timedelta_run_after_as_a_datetime(self):
+        heard = []
+
+        def receive(task_result, **_):
+            heard.append(task_result.task.run_after)
+
+        for signal in (signals.task_enqueued, signals.task_started, signals.task_finished):
+            signal.connect(receive)
+            self.addCleanup(signal.disconnect, receive)
+        result = tasks.echo.using(run_after=timedelta(hours=1)).enqueue(1)
+        mq.clock.advance(hours=2)
+        drain(raise_errors=True)
+        assert heard == [result.enqueued_at + timedelta(hours=1)] * 3
+        assert result.task.run_after == timedelta(hours=1)
+
+    def test_returned_instruction_fails_the_task_and_the_log_says_to_raise_it(self):
+        for returning in (tasks.returns_snooze, tasks.areturns_snooze):
+            result = returning.enqueue()
+            with self.assertLogs("echomq.worker", "WARNING") as logs:
+                drain()
+            assert sum("returned Snooze, which has no effect unless it is raised" in line for line in logs.output) == 1
+            assert refreshed(result).status == "FAILED"
+
+    def test_error_for_a_model_as_an_argument_says_to_send_its_id(self):
+        with pytest.raises(TypeError, match=r"send plain data instead, such as the object's id"):
+            tasks.echo.enqueue(Group(name="staff"))
+
+    def test_error_for_an_option_among_the_arguments_names_using(self):
+        with pytest.raises(TypeError, match=r"'countdown'; write \.using\(run_after=\.\.\.\)\.enqueue"):
+            tasks.echo.enqueue(1, countdown=60)
+
     def test_error_tracebacks_use_pythons_standard_format(self):
         quoting = 'it said:\nTraceback (most recent call last):\n  File "a.py", line 1\nKeyError: 1'
         for send, end in [
@@ -331,7 +362,7 @@ class Definitions(Committing):
         mq.remote("shop.broken.remote").enqueue()
         with self.assertLogs("echomq.worker", "ERROR") as logged:
             assert drain().dead == len(names)
-        assert [each.getMessage()[:11] for each in logged.records if "be imported" in each.msg] == ["shop.broken"]
+        assert [each.args[0] for each in logged.records if "could not import" in each.msg] == ["shop.broken"]
         assert "this" not in sys.modules
 
     def test_errors_can_be_caught_as_django_or_backport_exceptions(self):

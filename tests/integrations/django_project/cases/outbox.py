@@ -195,9 +195,9 @@ class WithCommits(Committing):
     def test_outbox_methods_reject_a_missing_transaction_or_a_wrong_connection(self):
         with pytest.raises(InvalidInputError, match=r"transaction.atomic\(\)"):
             outbox.once(connection, "key")
-        with pytest.raises(InvalidInputError, match="connection first, not str"):
+        with pytest.raises(InvalidInputError, match="connection as its first argument, not str"):
             outbox.add("default", note.s("a"))
-        with pytest.raises(InvalidInputError, match="not in 'other'"):
+        with pytest.raises(InvalidInputError, match="workers read, not 'other'"):
             outbox.add(connection.copy("other"), note.s("a"))
 
 

@@ -178,6 +178,16 @@ def fails():
 
 
 @task
+def returns_snooze():
+    return Snooze(60)
+
+
+@task
+async def areturns_snooze():
+    return Snooze(60)
+
+
+@task
 def returns_no_json():
     return object()
 
