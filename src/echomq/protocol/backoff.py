@@ -20,8 +20,8 @@ def _checked(name: str, value: object, least: int, most: int | None = MAX_SPAN_M
     if not isinstance(value, int) or isinstance(value, bool):
         raise InvalidInputError(f"{name} must be an int, not {type(value).__name__}: {value!r}")
     if value < least or (most is not None and value > most):
-        allowed = f"{least} or more" if most is None else f"{least} to {most}"
-        raise InvalidInputError(f"{name} is {value}: {allowed} is allowed")
+        allowed = f"{least} or more" if most is None else f"from {least} to {most}"
+        raise InvalidInputError(f"{name} must be {allowed}, not {value}")
     return value
 
 
@@ -30,8 +30,8 @@ def _ms(name: str, span: int | timedelta, least: int) -> int:
         span = -(-span // timedelta(milliseconds=1))
     if not isinstance(span, int) or isinstance(span, bool):
         raise InvalidInputError(
-            f"{name} must be an int of milliseconds or a timedelta, not {type(span).__name__}: {span!r}; "
-            "30 seconds are 30_000 or timedelta(seconds=30)"
+            f"{name} must be an int (milliseconds) or a timedelta, not {type(span).__name__}: {span!r}; for 30 "
+            "seconds, write 30_000 or timedelta(seconds=30)"
         )
     return _checked(name, span, least)
 
@@ -58,8 +58,8 @@ class Exponential:
         object.__setattr__(self, "cap", _ms("Exponential cap", cap, 1))
         if self.cap < self.base:
             raise InvalidInputError(
-                f"Exponential cap is {self.cap}, less than its base {self.base}: the first wait is too long already; "
-                f"raise the cap, or write Fixed({self.cap}) for that wait each time"
+                f"Exponential cap ({self.cap} ms) is less than its base ({self.base} ms), so even the first wait "
+                f"would exceed it: raise the cap, or write Fixed({self.cap}) to wait that long each time"
             )
 
 
@@ -85,8 +85,8 @@ def check_policy(policy: Policy) -> Policy:
     if isinstance(policy, Fixed | Exponential | Jitter) or callable(policy):
         return policy
     raise InvalidInputError(
-        f"not a backoff: {policy!r}; Fixed, Exponential, Jitter or a callable attempts -> ms is allowed, "
-        "and for a job a list of seconds such as [10, 60]"
+        "a backoff must be Fixed, Exponential, Jitter or a function from attempts to milliseconds (a job also accepts "
+        f"a list of seconds such as [10, 60]), not {policy!r}"
     )
 
 
@@ -134,6 +134,6 @@ def _delay_from(function: Callable[[int], object], attempts: int) -> int:
     except OverflowError:
         return MAX_SPAN_MS
     raise InvalidInputError(
-        f"the delay that {function!r} gave for attempts={attempts} is {given!r:.200}: return milliseconds or a "
-        "timedelta, zero or more"
+        f"the backoff function {function!r} returned {given!r:.200} for attempts={attempts}: it must return "
+        "milliseconds or a timedelta, zero or more"
     )

@@ -19,12 +19,12 @@ _UNITS: Final = (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000
 def stored_rate(what: str, rate: object) -> str:
     """Return "<n> <period ms>" for a rate such as "10/s", and "0 0" for `math.inf` or "none"."""
     if rate != math.inf and not isinstance(rate, str):
-        raise InvalidInputError(f"{what} must be a text such as '10/s' or '100/1m', or math.inf, not {rate!r:.200}")
+        raise InvalidInputError(f"{what} must be a string such as '10/s' or '100/1m', or math.inf, not {rate!r:.200}")
     max_starts, period_ms = (parse_rate(rate, what) if isinstance(rate, str) else None) or (0, 0)
     if max_starts > MAX_LANE_RATE:
         raise InvalidInputError(
-            f"{what} {rate!r:.200} has more than {MAX_LANE_RATE:,} starts, and the server remembers each: "
-            "write it for a shorter period"
+            f"{what} {rate!r:.200} allows more than {MAX_LANE_RATE:,} starts per period, and the server has to store "
+            "each start: express the rate over a shorter period"
         )
     return f"{max_starts} {period_ms}"
 

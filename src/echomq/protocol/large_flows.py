@@ -112,8 +112,8 @@ def add_in_steps(queue: str, parts: _Parts, *, is_checked: bool = False) -> Plan
             yield from build(outcomes)
             return outcomes
     raise StateError(
-        f"flow {root} was not added: {UPLOAD_TRIES} times its first parts expired or were deleted before the last one "
-        "arrived; add it again",
+        f"flow {root} was not added: in each of {UPLOAD_TRIES} tries, its first parts expired or were deleted before "
+        "the last one arrived; add it again",
         reply="",
     )
 

@@ -54,7 +54,9 @@ def moment(at_ms: int | None, delay_ms: int | None) -> tuple[str, int]:
         return "at", milliseconds("at_ms", at_ms)
     if delay_ms is not None and at_ms is None:
         return "in", span("delay_ms", delay_ms)
-    raise InvalidInputError("give exactly one of at_ms (Unix ms) and delay_ms (from the server's now)")
+    raise InvalidInputError(
+        "pass exactly one of at_ms (Unix time in ms) and delay_ms (counted from the server's current time)"
+    )
 
 
 def encoded(name: str, value: str) -> bytes:
@@ -62,7 +64,7 @@ def encoded(name: str, value: str) -> bytes:
     try:
         return value.encode()
     except UnicodeEncodeError as error:
-        raise InvalidInputError(f"{name} is no text that UTF-8 can hold: {error}") from error
+        raise InvalidInputError(f"{name} cannot be encoded as UTF-8: {error}") from error
 
 
 def error_of(value: str) -> bytes:
@@ -83,12 +85,12 @@ def group_of(value: str) -> str:
 def _lane_id_error(value: object, error: IdError) -> IdError:
     if value == "":
         return IdError(
-            "the lane is an empty text; a lane is named by its id, as lanes.lane_id('acme') makes it of a text"
+            "the lane must be a lane id, not an empty string; to get the id from a name, use lanes.lane_id('acme')"
         )
     if isinstance(value, str):
         text = repr(value) if len(value) <= 80 else "text"
-        return IdError(f"lane {error}; the lane that a text names is lanes.lane_id({text})")
-    return IdError(f"a lane is named by its id, as lanes.lane_id('acme') makes it of a text: {error}")
+        return IdError(f"lane {error}; to get a lane's id from its name, use lanes.lane_id({text})")
+    return IdError(f"the lane must be a lane id, such as lanes.lane_id('acme') returns: {error}")
 
 
 def payload_of(value: bytes | str) -> bytes:
@@ -98,7 +100,7 @@ def payload_of(value: bytes | str) -> bytes:
     elif not isinstance(value, bytes):
         raise InvalidInputError(f"payload must be bytes or str, not {type(value).__name__}")
     if len(value) > MAX_PAYLOAD:
-        raise PayloadTooLargeError(f"payload is {len(value):,} bytes; a server takes at most {MAX_PAYLOAD:,}")
+        raise PayloadTooLargeError(f"payload is {len(value):,} bytes, but a server accepts at most {MAX_PAYLOAD:,}")
     return value
 
 
@@ -115,7 +117,7 @@ def name_of(what: str, value: str) -> str:
     if not isinstance(value, str):
         raise InvalidInputError(f"{what} must be str, not {type(value).__name__}: {value!r}")
     if not value or not is_printable(value):
-        raise InvalidInputError(f"{what} {value!r:.200} must be printable text, at least one character")
+        raise InvalidInputError(f"{what} must be a non-empty string of printable characters, not {value!r:.200}")
     return value
 
 
@@ -127,7 +129,7 @@ def new_name(what: str, value: str, limit: int = MAX_NAME) -> str:
 def any_name(what: str, value: str) -> str:
     """Check a name that another client may have created: any non-empty UTF-8 text."""
     if not isinstance(value, str) or not value:
-        raise InvalidInputError(f"{what} must be text, at least one character, not {value!r}")
+        raise InvalidInputError(f"{what} must be a non-empty string, not {value!r}")
     encoded(what, value)
     return value
 
@@ -144,5 +146,5 @@ def is_switched_on(variable: str, what: str) -> bool:
     text = os.environ.get(variable, "").strip().lower()
     on = text in ("", "1", "true", "yes", "on")
     if not on and text not in ("0", "false", "no", "off"):
-        raise InvalidInputError(f"{variable}={text:.100} is neither 0 nor 1; write 0 to turn {what} off")
+        raise InvalidInputError(f"{variable} must be 0 or 1, not {text:.100}; set it to 0 to turn {what} off")
     return on

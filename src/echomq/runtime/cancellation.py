@@ -84,5 +84,5 @@ def current_token() -> CancelToken:
     """Return the cancel token of the running job."""
     token = current.get(None)
     if token is None:
-        raise InvalidInputError("no job runs here: a cancel token exists only inside a handler")
+        raise InvalidInputError("no job is running here: a cancel token is available only inside a job's handler")
     return token

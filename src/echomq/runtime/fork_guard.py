@@ -46,7 +46,9 @@ def end_copy() -> NoReturn:
 
     Output buffers are not flushed, because their contents were copied from the worker.
     """
-    message = f"echomq: process {os.getpid()}, which a job has forked, came back from the job: it ends"
+    message = (
+        f"echomq: process {os.getpid()} was forked by a job and returned from the job's function; exiting that process"
+    )
     with suppress(OSError):
         os.write(2, f"{message}\n".encode())
     os._exit(1)

@@ -236,9 +236,9 @@ def _check_responsive(active_jobs: ActiveJobs) -> bool:
     is_responsive = active_jobs.is_responsive()
     if not is_responsive and not was_given_up:
         log.error(
-            "queue %s: the event loop has stood still for %d ms; its %s given up",
+            "queue %s: the event loop has stood still for %d ms, so the worker has stopped renewing %s",
             active_jobs.queue,
             active_jobs.stuck_ms,
-            counted(len(active_jobs.active), "job is", "jobs are"),
+            counted(len(active_jobs.active), "lease", "leases"),
         )
     return is_responsive

@@ -39,7 +39,7 @@ class Loop(ABC):
 
     def __init__(self, dial: ConnectionFactory, queue: str, role: str, *, beat_ms: int) -> None:
         if not isinstance(dial, ConnectionFactory):
-            raise InvalidInputError(f"a loop needs a ConnectionFactory, which says where its server is, not {dial!r}")
+            raise InvalidInputError(f"a periodic loop needs a ConnectionFactory for its server, not {dial!r}")
         self._connections = dial
         self._beat_ms = integer("beat_ms", beat_ms, least=1)
         self._queue = check_queue(queue)
@@ -78,7 +78,7 @@ class Loop(ABC):
     async def start(self) -> None:
         """Start the loop. Raises if the server is unreachable now; later outages are retried."""
         if self._task is not None:
-            raise InvalidInputError(f"{self.name} was started already")
+            raise InvalidInputError(f"{self.name} has already been started")
         await self.conn()
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"echomq {self.name}")
 
@@ -140,7 +140,13 @@ def pause_after(name: str, error: Exception, failures: int, backoff: Exponential
 
 
 def log_failed_beat(name: str, error: Exception, failures: int, pause_ms: int) -> None:
-    log.warning("%s: degraded beat %d, next one in %d ms: %s", name, failures, pause_ms, error_line(error))
+    log.warning(
+        "%s: degraded beat %d, next one in %d ms (the worker's periodic work failed, and will be retried): %s",
+        name,
+        failures,
+        pause_ms,
+        error_line(error),
+    )
 
 
 def error_line(error: BaseException) -> str:

@@ -79,11 +79,14 @@ class ThreadPool:
             threading.Thread(target=self._serve, name=f"{self._name} {self._threads + 1}", daemon=True).start()
         except (RuntimeError, MemoryError, OSError) as error:
             if not self._threads:
-                raise ThreadShortageError(f"no thread can be started: {error}") from error
+                raise ThreadShortageError(f"could not start a thread: {error}") from error
             if not self._shortage_logged:
                 self._shortage_logged = True
                 log.warning(
-                    "%s: %s, and no more can be started: %s", self._name, counted(self._threads, "thread"), error
+                    "%s: the thread pool has %s, and could not start another: %s",
+                    self._name,
+                    counted(self._threads, "thread"),
+                    error,
                 )
         else:
             self._threads += 1

@@ -19,11 +19,13 @@ _ADVICE: Final[dict[str, str]] = {
     ),
     **dict.fromkeys(
         ("MULTI", "EXEC", "DISCARD", "WATCH", "UNWATCH"),
-        "callers share the connection; put what belongs together into one script",
+        "the connection is shared with other callers; use a script for commands that must run together",
     ),
-    **dict.fromkeys(("HELLO", "AUTH", "SELECT"), "say it in the URL, so that it holds after a reconnect"),
+    **dict.fromkeys(
+        ("HELLO", "AUTH", "SELECT"), "set this in the URL instead, so that it still applies after a reconnect"
+    ),
     **dict.fromkeys(("QUIT", "RESET"), "use close()"),
-    **dict.fromkeys(("MONITOR", "SYNC", "PSYNC"), "its stream would take the place of replies"),
+    **dict.fromkeys(("MONITOR", "SYNC", "PSYNC"), "its output would be mistaken for the replies to other calls"),
     "CLIENT REPLY": "calls would wait for replies that never come",
 }
 
@@ -81,7 +83,7 @@ def run_plan_blocking(
     except StopIteration as stop:
         result: T = stop.value
         return result
-    raise AssertionError("a plan waited, though every answer was there")
+    raise AssertionError("a blocking plan was suspended, although all of its replies had arrived")
 
 
 async def _as_coroutine(run: Callable[[T], Any], trip: T) -> Any:
@@ -105,16 +107,19 @@ def not_a_call(value: object) -> InvalidInputError:
     """Build the error for a value that was passed in place of a `Call`."""
     if isinstance(value, Generator):
         return InvalidInputError(
-            "a plan, such as lanes.drain(...) gives, is several calls: give it to run alone, or to yield from in a plan"
+            "a plan, such as the one that lanes.drain(...) returns, consists of several calls: pass it to run() by "
+            "itself, or use `yield from` in another plan"
         )
-    return InvalidInputError(f"run takes a call such as jobs.claim('mail'), not {type(value).__name__}: {value!r:.200}")
+    return InvalidInputError(
+        f"run() takes a call such as jobs.claim('mail'), not {type(value).__name__}: {value!r:.200}"
+    )
 
 
 def check_calls(calls: object) -> None:
     """Raise `InvalidInputError` unless `run_many` can iterate over `calls`."""
     if isinstance(calls, (str, bytes)) or not isinstance(calls, Iterable):
         raise InvalidInputError(
-            f"run_many takes a list of calls such as [jobs.claim('mail')], not {type(calls).__name__}: {calls!r:.200}"
+            f"run_many() takes a list of calls such as [jobs.claim('mail')], not {type(calls).__name__}: {calls!r:.200}"
         )
 
 

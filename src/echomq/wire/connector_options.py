@@ -102,9 +102,9 @@ class ConnectorOptions:
 
     def __post_init__(self) -> None:
         if not isinstance(self.fence, str) or not self.fence:
-            raise InvalidInputError(f"fence={self.fence!r}: a text such as {FENCE!r} is allowed")
+            raise InvalidInputError(f"fence must be a non-empty string such as {FENCE!r}, not {self.fence!r}")
         if not isinstance(self.max_pending, int) or isinstance(self.max_pending, bool) or self.max_pending < 1:
-            raise InvalidInputError(f"max_pending={self.max_pending!r}: an int of 1 or more is allowed")
+            raise InvalidInputError(f"max_pending must be an integer of at least 1, not {self.max_pending!r}")
         integer("replicas", self.replicas, least=0)
         for what in ("timeout", "call_timeout"):
             check_seconds(what, getattr(self, what))
@@ -114,7 +114,9 @@ class ConnectorOptions:
             if (seconds := getattr(self, what)) is not None:
                 object.__setattr__(self, what, check_patience(seconds))
         if not isinstance(self.name, str) or not self.name or not all("!" <= char <= "~" for char in self.name):
-            raise InvalidInputError(f"name={self.name!r}: printable ASCII characters without spaces are allowed")
+            raise InvalidInputError(
+                f"name must consist of printable ASCII characters without spaces, not {self.name!r}"
+            )
         if self.wire is not None:
             object.__setattr__(self, "wire", check_wire(self.wire))
 
@@ -174,12 +176,12 @@ def check_patience(value: object) -> float:
         return 1e8  # use three years instead, because locks and timers don't accept infinity
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 <= value < 1e9:
         raise InvalidInputError(
-            f"patience={value!r:.200}: a number of seconds, 0 or more, is allowed, as in patience=10"
+            f"patience must be a number of seconds, 0 or more, as in patience=10, not {value!r:.200}"
         )
     return float(value)
 
 
 def check_seconds(what: str, value: object) -> float:
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 < value < 1e9:
-        raise InvalidInputError(f"{what}={value!r}: a number of seconds above 0 is allowed")
+        raise InvalidInputError(f"{what} must be a number of seconds above 0, not {value!r}")
     return float(value)

@@ -45,7 +45,7 @@ T = TypeVar("T")
 
 _log: Final = logging.getLogger("echomq")
 
-_REQUIREMENT: Final = "EchoMQ needs Valkey 7.2, Redis 7.0 or newer"
+_REQUIREMENT: Final = "EchoMQ needs Valkey 7.2 or newer, or Redis 7.0 or newer"
 _OLDEST_MAJOR: Final = 7
 _POLL_S: Final = 0.05
 
@@ -98,7 +98,7 @@ class Sleep:
 
     def given_up(self, address: str) -> NotReadyError:
         """Build the error to raise when the connector stops waiting for the server to become ready."""
-        return NotReadyError(f"cannot connect to {address}: it is not ready (it says: {self.reason})")
+        return NotReadyError(f"cannot connect to {address}: the server is not ready (it replied: {self.reason})")
 
 
 class AskPassword:
@@ -211,9 +211,13 @@ def _greet(target: Target, name: str) -> Exchange[dict[Reply, Reply]]:
         _answer_without_tls.add(target.address)
     cluster = server.get(b"mode") == b"cluster"
     if isinstance(greeted[-1], ServerError):
-        advice = "; a cluster has only database 0 (unless Valkey 9's cluster-databases is set): leave it out of the URL"
+        advice = (
+            "; a cluster has only database 0 (unless Valkey 9's cluster-databases is set): remove the database from "
+            "the URL"
+        )
         raise ServerRefusedError(
-            f"{target.address} refuses database {target.database}: {greeted[-1].reply}{advice if cluster else ''}"
+            f"{target.address} refused to select database {target.database}: "
+            f"{greeted[-1].reply}{advice if cluster else ''}"
         )
     if cluster and not target.cluster_role:
         raise ClusterFoundError
@@ -235,13 +239,21 @@ def not_trusted(target: Target, error: ssl.SSLCertVerificationError) -> ServerRe
     """Build the error for a rejected certificate, and suggest the URL option that would fix it."""
     advice = ""
     if error.verify_code in _ONLY_IF_STRICT:
-        advice = "; that is the strict check, on from Python 3.13: renew the certificate, or add ssl_strict=false"
+        advice = (
+            "; Python 3.13 and newer check certificates strictly: renew the certificate, or add ssl_strict=false to "
+            "the URL"
+        )
     elif error.verify_code in _UNKNOWN_AUTHORITY:
-        advice = "; name its authority with ssl_ca_certs, ssl_ca_path (after `openssl rehash`) or ssl_ca_data"
+        advice = (
+            "; specify its certificate authority with ssl_ca_certs, ssl_ca_path (after `openssl rehash`) or ssl_ca_data"
+        )
     elif error.verify_code in _OTHER_HOST and len(names := certificate_names(target)) > 1:
-        advice = f"; it must be for one of {', '.join(names)}: write a host into the URL that it is for"
+        advice = (
+            f"; the certificate must be valid for one of {', '.join(names)}: use a host name in the URL that the "
+            "certificate covers"
+        )
         if target.service is not None:
-            advice += ", or have the Sentinels give host names, with resolve-hostnames and announce-hostnames"
+            advice += ", or make the Sentinels report host names, with resolve-hostnames and announce-hostnames"
     return ServerRefusedError(f"{target.address} is not trusted: {error.verify_message.rstrip('.')}{advice}")
 
 
@@ -250,7 +262,7 @@ def tls_advice(target: Target, tls: ssl.SSLContext | None) -> str:
     if target.path is not None or target.tls or tls or target.address in _answer_without_tls:
         return ""
     schemes = "valkeys:// or rediss://" if target.service is None else "valkeys+sentinel://"
-    return f"; if it takes only TLS, begin the URL with {schemes}"
+    return f"; if the server requires TLS, begin the URL with {schemes}"
 
 
 def _with_password(target: Target) -> Exchange[Target]:
@@ -288,7 +300,7 @@ def _check_version(target: Target, hello: Outcome) -> Exchange[None]:
 
 
 def _replica_error(target: Target) -> ReplicaError:
-    return ReplicaError(f"{target.address} is a replica, which takes no writes: connect to its primary")
+    return ReplicaError(f"{target.address} is a replica, which does not accept writes: connect to its primary")
 
 
 def _check_greeting(target: Target, hello: Outcome) -> dict[Reply, Reply]:
@@ -296,28 +308,34 @@ def _check_greeting(target: Target, hello: Outcome) -> dict[Reply, Reply]:
         if hello.get(b"mode") == b"sentinel":
             raise ServerRefusedError(
                 f"{target.address} is a Sentinel, which stores no jobs: write "
-                f"valkey{'s' if target.tls else ''}+sentinel://{target.address}/NAME, with the name of its service"
+                f"valkey{'s' if target.tls else ''}+sentinel://{target.address}/NAME, where NAME is the name of its "
+                "service"
             )
         return hello
     if not isinstance(hello, ServerError):
-        raise ServerRefusedError(f"{target.address} answers HELLO with {hello!r}: no server of ours. {_REQUIREMENT}")
+        raise ServerRefusedError(
+            f"{target.address} does not appear to be a Valkey or Redis server: it answered HELLO with {hello!r}. "
+            f"{_REQUIREMENT}"
+        )
     text, refusal = without_arguments(hello.reply), refusal_of(hello)
     if refusal is Refusal.NO_PASSWORD:
-        advice = "it asks for a password: write it in the URL, as in valkey://user:password@host"
+        advice = "the server requires a password: add it to the URL, as in valkey://user:password@host"
     elif refusal is Refusal.WRONG_PASSWORD:
         advice = f"the password for user {target.user or 'default'!r} is wrong, or the user is disabled"
         if target.user and not target.password:  # don't quote the user name, which may really be a password
             advice = "the URL has a user but no password; if that is the password, write a colon first: :password@host"
         if target.password_function is not None:  # the function's next token may be valid
-            raise ConnectError(f"{target.address} refuses what the password function gave: {advice}")
+            raise ConnectError(
+                f"{target.address} refused the credentials that the password function returned: {advice}"
+            )
     elif refusal in {Refusal.BAD_PROTOCOL, Refusal.UNAUTHENTICATED, *UNKNOWN}:
-        advice = f"it does not speak RESP3. {_REQUIREMENT}"
+        advice = f"the server does not support RESP3. {_REQUIREMENT}"
     elif refusal is Refusal.TOO_MANY_CLIENTS:
         # Having too many clients is temporary, so raise an error that allows a retry.
-        raise ConnectError(f"{target.address} refuses the connection: {text} (its maxclients)")
+        raise ConnectError(f"{target.address} refused the connection: {text} (its maxclients limit)")
     else:
-        advice = "it does not take our greeting, HELLO 3"
-    raise ServerRefusedError(f"{target.address} refuses the connection: {advice} ({text})")
+        advice = "the server rejected the HELLO 3 handshake"
+    raise ServerRefusedError(f"{target.address} refused the connection: {advice} ({text})")
 
 
 def _check_fence(target: Target, ours: str, seen: Outcome) -> Exchange[None]:
@@ -334,12 +352,15 @@ def _check_fence(target: Target, ours: str, seen: Outcome) -> Exchange[None]:
             raise _replica_error(target)
         kind = ConnectError if refusal is Refusal.FULL else ServerRefusedError
         advice = server_warnings.acl_advice(target) if refusal in DENIED else ""
-        raise kind(f"{target.address}: the fence {VERSION} cannot be read or set: {seen.reply}{advice}")
+        raise kind(
+            f"{target.address}: could not read or set the fence (the version key {VERSION}): {seen.reply}{advice}"
+        )
     if seen != ours.encode():
         theirs = seen.decode("utf-8", "backslashreplace") if isinstance(seen, bytes) else repr(seen)
         raise FenceError(
-            f"{target.address} belongs to another version: its fence {VERSION} says {theirs!r}, ours is {ours!r}. "
-            f"Use another database or server; to share this one with its owner, connect with fence={theirs!r}",
+            f"{target.address} is in use by another protocol version: its fence (the key {VERSION}) is {theirs!r}, "
+            f"but this client's is {ours!r}. Use another database or server, or connect with fence={theirs!r} to "
+            "share this one",
             ours=ours,
             theirs=theirs,
         )
@@ -374,5 +395,5 @@ def _load_missing(target: Target, scripts: Sequence[Script], known: Outcome) -> 
             if refusal_of(answer) in DENIED:
                 _log.warning("%s: %s%s", target.address, answer.reply, server_warnings.acl_advice(target))
                 return ()
-            raise ServerRefusedError(f"{target.address} does not take the script {script.name!r}: {answer.reply}")
+            raise ServerRefusedError(f"{target.address} refused to load the script {script.name!r}: {answer.reply}")
     return scripts

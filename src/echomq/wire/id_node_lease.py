@@ -102,7 +102,11 @@ class NodeLease:
                 # Switch to a random one.
                 self.node = None
                 minter.node = _random.randrange(_NODES)
-            _log.debug("%s: node lease not kept: %s", self._address, error)
+            _log.debug(
+                "%s: could not acquire or renew the node number that this process uses in job ids: %s",
+                self._address,
+                error,
+            )
         finally:
             self.due = time.monotonic() + (_RETRY_S if self.has_failed else self._beat_s)
             self._busy = False
@@ -137,7 +141,12 @@ class NodeLease:
             try:
                 yield _renew(node, self._value, 0)
             except EchoMQError as error:
-                _log.debug("%s: node lease not given back, it ends by itself: %s", self._address, error)
+                _log.debug(
+                    "%s: could not release the node number that this process uses in job ids; its lease will expire: "
+                    "%s",
+                    self._address,
+                    error,
+                )
 
 
 _leases: dict[tuple[str, int], NodeLease] = {}

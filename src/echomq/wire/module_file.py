@@ -32,9 +32,9 @@ def module_path() -> Path:
     found = find_module()
     if found is None:
         raise ModuleMissingError(
-            f"native module: {_FILE} is not there, it was not built when EchoMQ was installed; to build it, or see why"
-            f" that fails, run `{BUILD_VARIABLE}=1 pip install --force-reinstall --no-deps --no-cache-dir .` in a clone"
-            " of EchoMQ with a C compiler on PATH (for an editable install: `make native`), or stay on wire 4, which"
-            " needs no module"
+            f"native module: {_FILE} is missing, because it was not built when EchoMQ was installed; to build it, or "
+            f"to see why that fails, run `{BUILD_VARIABLE}=1 pip install --force-reinstall --no-deps --no-cache-dir "
+            ".` in a clone of EchoMQ with a C compiler on PATH (for an editable install: `make native`), or use wire "
+            "4, which needs no module"
         )
     return found

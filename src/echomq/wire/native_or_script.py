@@ -35,7 +35,7 @@ def check_wire(value: object, what: str = "wire=") -> Wire:
     wire = _WIRES.get(str(value)) if isinstance(value, (int, str)) else None
     if wire is None:
         shown = value if what.startswith("--") else repr(value)
-        raise InvalidInputError(f"{what}{shown}: 4 (scripts), 6 (native commands) or auto is allowed")
+        raise InvalidInputError(f"{what}{shown}: the value must be 4 (scripts), 6 (native commands) or auto")
     return wire
 
 
@@ -54,12 +54,12 @@ def native_scripts(address: str, wire: Wire, answer: Reply | ServerError) -> fro
         script for script, info in zip(twins(), known, strict=False) if info and not _is_outdated(script, info)
     )
     if wire == 6 and twins()[0] not in available:
-        why = f"COMMAND INFO answers: {answer.reply}" if isinstance(answer, ServerError) else "EMQ.SCHEDULE is unknown"
+        why = f"COMMAND INFO replied: {answer.reply}" if isinstance(answer, ServerError) else "EMQ.SCHEDULE is unknown"
         raise NativeMissingError(
-            f"{address} has no native commands, which wire 6 sends ({why}): load the module into the server "
-            "(`echomq module path` names it), or connect with wire=4, which needs none, or with wire='auto'"
+            f"{address} has no native commands, which wire=6 requires ({why}): load the module into the server "
+            "(`echomq module path` prints its path), or connect with wire=4 or wire='auto', which need no module"
         )
-    _log.debug("%s: %d of %d native commands are used", address, len(available), len(twins()))
+    _log.debug("%s: using %d of %d native commands", address, len(available), len(twins()))
     return available
 
 

@@ -104,7 +104,7 @@ class Reachability(Outage):
         else:
             if lasted := self.lasted_s():
                 since = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(time.time() - lasted))
-                text = f"{text}; the server has been away since {since} ({lasted:.1f} s)"
+                text = f"{text}; the server has been unavailable since {since} ({lasted:.1f} s)"
             error = DisconnectedError(text, sent=False)
         error.__cause__ = cause
         return error

@@ -136,7 +136,9 @@ def unreadable(call: Call[object], answer: Answer, error: Exception) -> EchoMQEr
     if isinstance(error, EchoMQError):
         return error
     # Quote only the start: the reply may be long and may contain payloads.
-    unread = UnexpectedReplyError(f"{call.verb} {call.subject}: cannot read {answer!r:.200}", reply=f"{answer!r:.200}")
+    unread = UnexpectedReplyError(
+        f"{call.verb} {call.subject}: could not decode the server's reply {answer!r:.200}", reply=f"{answer!r:.200}"
+    )
     unread.__cause__ = error
     return unread
 
@@ -147,7 +149,7 @@ def lost(call: Call[object], address: str, reason: str, *, sent: bool = True) ->
     if not sent:
         return DisconnectedError(f"{what}: not sent, the connection to {address} was lost ({reason})", sent=False)
     return DisconnectedError(
-        f"{what}: the connection to {address} was lost before the answer came ({reason}); the call may have run",
+        f"{what}: the connection to {address} was lost before the reply arrived ({reason}); the call may have run",
         sent=True,
     )
 
@@ -389,7 +391,7 @@ class Pipeline(Generic[S]):
                     self._on_push(reply, done)
                     continue
                 if not sent:
-                    self.broken = self.broken or f"the server sent {reply!r} without being asked"
+                    self.broken = self.broken or f"the server sent the unexpected reply {reply!r}"
                     break
                 entry = sent.popleft()
                 if isinstance(reply, ErrorReply):
@@ -403,7 +405,7 @@ class Pipeline(Generic[S]):
                     done.append((entry, reply))
         except (HiredisError, TypeError) as error:
             # The parser raises TypeError for a RESP map or set whose members cannot be hashed.
-            self.broken = f"the server's reply cannot be read ({error})"
+            self.broken = f"could not parse the server's reply ({error})"
         if self.outage and not self.turned_away and any(not isinstance(answer, ErrorReply) for _, answer in done):
             self.outage = None
         return done

@@ -233,7 +233,7 @@ class ReplicatedPipeline(Pipeline[S]):
         # Give up on the connection only when the dummy write before `WAIT` fails twice in a row. A single failure may
         # just mean that the queue whose key it writes has moved to another node.
         elif self._failed_writes > 1:
-            self.broken = f"it cannot wait for its replicas: {answer!s}"
+            self.broken = f"the server could not wait for its replicas: {answer!s}"
 
     def _on_wait(self, answer: Answer) -> list[PendingCall[S]]:
         """Handle the reply to `WAIT`, and return the held calls whose replies can now be released."""
@@ -245,7 +245,7 @@ class ReplicatedPipeline(Pipeline[S]):
             self._state.seen, self._state.outage = True, None
             return [*self._held]
         if not (isinstance(answer, int) or _is_forbidden(answer)):
-            self.broken = f"it cannot wait for its replicas: {answer!s}"
+            self.broken = f"the server could not wait for its replicas: {answer!s}"
             return []
         self._overdue = answer
         claims = [entry for entry in self._held if _name(entry) in _CLAIMS and self._wait_expired(entry, answer)]
@@ -276,11 +276,11 @@ class ReplicatedPipeline(Pipeline[S]):
         if isinstance(answer, ErrorReply):
             why = f"replicas={wanted} needs the commands EVAL and WAIT ({answer.text})"
         elif not self._state.seen:
-            why = f"that server has no replica: give it {wanted}, or leave out replicas={wanted}"
+            why = f"that server has no replicas: add {wanted}, or remove replicas={wanted}"
         else:
             why = f"only {answer!s} of {counted(wanted, 'replica')} confirmed it, so a failover may lose it"
         job_id = call.subject if call.subject.startswith("JOB") else None
-        return ReplicationError(f"{call.verb} {call.subject}: done on {self._address}, but {why}", job_id)
+        return ReplicationError(f"{call.verb} {call.subject}: the call succeeded on {self._address}, but {why}", job_id)
 
 
 def _unconfirmed(reply: Reply) -> UnconfirmedClaims:

@@ -68,7 +68,7 @@ def pack(call: Call[object], *, native: bool = False) -> bytes:
     except (TypeError, ValueError) as error:
         bad = next((word for word in words if not _sendable(word)), None)
         raise InvalidInputError(
-            f"{call.verb}: {bad!r} cannot be sent; str (valid Unicode), bytes and int are allowed"
+            f"{call.verb}: cannot send {bad!r}; each argument must be a str (valid Unicode), bytes or an int"
         ) from error
 
 
@@ -83,7 +83,7 @@ def _sendable(word: object) -> bool:
 def raw(*words: Arg) -> Call[Reply]:
     """Wrap a plain command in a `Call` that returns the reply undecoded."""
     if not words or not isinstance(words[0], str) or not words[0]:
-        raise InvalidInputError(f"a command begins with its name as str, not {words[:1]!r}")
+        raise InvalidInputError(f"a command must begin with its name as a str, not {words[:1]!r}")
     return Call(words[0].lower(), (), words[1:], _unchanged, command=words[0])
 
 

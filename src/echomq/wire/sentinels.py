@@ -96,14 +96,15 @@ class SentinelConnection:
         address = self._sentinel.address
         if isinstance(hello, ErrorReply):
             if hello.refusal is Refusal.NO_PASSWORD:
-                raise ServerRefusedError(f"{address} asks for a password: add ?sentinel_password=... to the URL")
+                raise ServerRefusedError(f"{address} requires a password: add ?sentinel_password=... to the URL")
             if hello.refusal is Refusal.WRONG_PASSWORD:
                 user = self._sentinel.user or "default"
-                raise ServerRefusedError(f"{address} says that sentinel_password is wrong for user {user!r}")
-            raise ConnectError(f"{address} refuses the connection: {without_arguments(hello.text)}")
+                raise ServerRefusedError(f"{address} rejected the sentinel_password for user {user!r}")
+            raise ConnectError(f"{address} refused the connection: {without_arguments(hello.text)}")
         if _text(hello, b"mode") != "sentinel":
             raise ServerRefusedError(
-                f"{address} is not a Sentinel: name the Sentinels (usually on port 26379), or write valkey://{address}"
+                f"{address} is not a Sentinel: list the Sentinels in the URL (usually on port 26379), or write "
+                f"valkey://{address}"
             )
 
     def answers_ping(self) -> bool:
@@ -124,15 +125,17 @@ class SentinelConnection:
                 flags = [*_text(state, b"flags").split(","), _text(state, b"role-reported")] if is_same else []
                 return PrimaryReport((host.decode(), int(port)), int(_text(state, b"config-epoch") or 0), flags)
             case None:
-                raise ServerRefusedError(f"{self._sentinel.address} knows no service of that name{self._known()}")
+                raise ServerRefusedError(
+                    f"{self._sentinel.address} does not monitor a service with that name{self._known()}"
+                )
             case _:
-                raise ServerRefusedError(f"{self._sentinel.address} refuses the question: {place!s}")
+                raise ServerRefusedError(f"{self._sentinel.address} refused to report the primary: {place!s}")
 
     def _known(self) -> str:
         (services,) = self._ask(("SENTINEL", "MASTERS"))
         if not isinstance(services, list):
             return ""
-        return f" (it knows {', '.join(sorted(repr(_text(service, b'name')) for service in services)) or 'none'})"
+        return f" (it monitors {', '.join(sorted((repr(_text(service, b'name')) for service in services))) or 'none'})"
 
     def subscribe(self) -> None:
         """Subscribe to the failover channels. A user without permission to subscribe just gets no hints."""
@@ -237,7 +240,7 @@ class PrimaryFinder:
             raise error
         if not self._has_warned:
             self._has_warned = True
-            _log.warning("%s; going on with the last primary that they named", error)
+            _log.warning("%s; continuing with the last primary that the Sentinels reported", error)
         return PrimaryReport(known.place, known.epoch, [], known.at)
 
     def _ask_each(self, seconds: float, errors: dict[Target, OSError | ConnectError]) -> list[PrimaryReport]:
@@ -268,9 +271,9 @@ class PrimaryFinder:
         )
         refused = [isinstance(error, ServerRefusedError) for error in errors.values()]
         if not any(refused):
-            return ConnectError(f"no Sentinel of {self._name!r} answers: {reasons}")
+            return ConnectError(f"no Sentinel of {self._name!r} answered: {reasons}")
         kind = ServerRefusedError if all(refused) else ConnectError
-        return kind(f"no Sentinel names the primary of {self._name!r}: {reasons}")
+        return kind(f"no Sentinel reported the primary of {self._name!r}: {reasons}")
 
     def _adopt(self, report: PrimaryReport) -> PrimaryReport:
         """Accept `report` unless one with a higher epoch is known, and return the report that is in effect."""
@@ -339,7 +342,7 @@ class PrimaryFinder:
                         connection.wait_for_hint(_ASK_EVERY_S)
             except (OSError, EchoMQError) as error:
                 failures += 1
-                _log.debug("cannot listen to the Sentinel %s: %s", sentinel.address, error)
+                _log.debug("could not listen to the Sentinel %s: %s", sentinel.address, error)
 
     def _on_report(self, report: PrimaryReport, *, changed: bool) -> None:
         """Handle a Sentinel's report of where the primary is.

@@ -68,9 +68,9 @@ class FixedSource:
         target = self.target
         if target.path is not None and not system.HAS_UNIX_SOCKETS:
             raise InvalidInputError(
-                f"cannot connect to {target.address}: Python for Windows has no Unix sockets. Run this in WSL, or give "
-                "the URL of a server in WSL or Docker, as in valkey://127.0.0.1:6379. Tests take it from "
-                "ECHOMQ_TEST_URL, or mq.testing(url)"
+                f"cannot connect to {target.address}: Python for Windows has no Unix sockets. Run this in WSL, or use "
+                "the URL of a server in WSL or Docker, as in valkey://127.0.0.1:6379. For tests, set ECHOMQ_TEST_URL "
+                "to that URL, or use mq.testing(url)"
             )
         return target if target.service is None else target.at(*primary_finder(target.service).find(self))
 
@@ -112,7 +112,7 @@ def prepared(source: Source) -> Target:
     except EchoMQError:
         raise
     except Exception as error:
-        raise ConnectError(f"the server could not be prepared: {error!r}") from error
+        raise ConnectError(f"could not find or start the server: {error!r}") from error
 
 
 class ServerChoice:
@@ -129,15 +129,19 @@ class ServerChoice:
         password: str | PasswordFunction | None = None,
     ) -> None:
         if home is not None and not isinstance(home, (str, os.PathLike)):
-            raise InvalidInputError(f"home must be the path of a folder, as text or a Path, not {home!r:.200}")
+            raise InvalidInputError(f"home must be the path of a folder, as a string or a Path, not {home!r:.200}")
         self._home, self._durable = home, flag("durable", durable)
         self._embedded = None if embedded is None else flag("embedded", embedded)
         if home is None and not durable:
             url = url if url is not None else os.environ.get(ENV_URL) or None
         elif url is not None:
-            raise InvalidInputError("EchoMQ takes a url or the embedded server's home and durable, not both")
+            raise InvalidInputError(
+                "url cannot be combined with home or durable, which are options of the embedded server"
+            )
         elif embedded is False:
-            raise InvalidInputError("home and durable are for the embedded server: leave them out with embedded=False")
+            raise InvalidInputError(
+                "home and durable are options of the embedded server, and cannot be combined with embedded=False"
+            )
         self._url = url
         self._replicas = integer("replicas", replicas, least=0)
         self._password = _checked_password(password)
@@ -198,8 +202,9 @@ class ServerChoice:
         source = embedded_source(self._found_home or self._home, durable=self._durable, embedded=self._embedded)
         if self._replicas:
             raise InvalidInputError(
-                f"replicas={self._replicas}, but the embedded server has none: name a server, or move the setting to "
-                f"the URL that you deploy with, as in {ENV_URL}=valkey://host?replicas={self._replicas}"
+                f"replicas={self._replicas} is set, but the embedded server has no replicas: configure a server URL, "
+                "or move the setting to the URL that you deploy with, as in "
+                f"{ENV_URL}=valkey://host?replicas={self._replicas}"
             )
         may_surprise = not self._embedded and (self._home is None or os.environ.get(ENV_URL))
         if self._found_home is None and not quiet and (may_surprise or source.borrowed):
@@ -260,8 +265,8 @@ def describe(source: EmbeddedSource) -> str:
     text = f"EchoMQ uses the embedded server in {source.home}; {url_advice()}"
     if source.borrowed:
         text += (
-            f". All projects below {source.home.parent} share that server and can run each other's jobs;"
-            " to give this one its own, run `mkdir .echomq` in its folder"
+            f". All projects below {source.home.parent} share that server and can run each other's jobs; to give this "
+            "project its own server, run `mkdir .echomq` in its folder"
         )
     return text
 

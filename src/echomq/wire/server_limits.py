@@ -69,10 +69,12 @@ def too_large(call: Call[object], limits: Limits) -> PayloadTooLargeError | None
         size = 0 if isinstance(word, int) else len(word.encode() if isinstance(word, str) else word)
         if size > limits.string:
             place = (
-                f"the word after {before!r}" if isinstance(before, str) and 0 < len(before) <= _MAX_QUOTED else "a word"
+                f"the argument after {before!r}"
+                if isinstance(before, str) and 0 < len(before) <= _MAX_QUOTED
+                else "a word"
             )
             return PayloadTooLargeError(
-                f"{f'{call.verb} {call.subject}'.strip()}: {place} is {size:,} bytes; the server takes at most "
+                f"{f'{call.verb} {call.subject}'.strip()}: {place} is {size:,} bytes, but the server accepts at most "
                 f"{limits.string:,} ({limits.setting}), so the call was not sent"
             )
         before = word

@@ -29,12 +29,12 @@ WITHOUT_CONFIG: Final = (
 )
 """Where to change a setting if the server refuses CONFIG."""
 THEN_REWRITE: Final = (
-    "then CONFIG REWRITE so that it lasts over a restart (a server without a configuration file needs the same in its "
-    "start command)"
+    "then CONFIG REWRITE so that the change survives a restart (for a server without a configuration file, add the "
+    "setting to its start command)"
 )
 APPENDONLY_CAUTION: Final = (
     "do not restart with appendonly yes before the running server has written its append-only file (see INFO "
-    "persistence), or it starts empty"
+    "persistence), or it will start empty"
 )
 INSTEAD_OF_APPENDONLY: Final = "if your provider has no append-only file, add a replica with automatic failover instead"
 
@@ -51,7 +51,7 @@ def warn(target: Target, role: Reply, answers: list[Reply | ServerError]) -> Non
     _checked.add((target.address, target.user))
     memory, persistence, config, probe = answers
     if role is not None and role != b"master":
-        _log.warning("%s: it is a replica and will refuse writes: connect to its primary", target.address)
+        _log.warning("%s is a replica and will refuse writes: connect to its primary", target.address)
     if risks := risks_of_loss(parse_info(memory) | parse_info(persistence), config if isinstance(config, dict) else {}):
         caution = f"; {APPENDONLY_CAUTION}" if "appendonly yes" in risks else ""
         if isinstance(config, dict):
@@ -77,7 +77,9 @@ def risks_of_loss(info: dict[str, str], config: dict[Reply, Reply]) -> dict[str,
     if config.get(b"appendfsync") == b"no":
         risks["appendfsync everysec"] = "with appendfsync no, a power cut loses about half a minute of jobs"
     if config.get(b"no-appendfsync-on-rewrite") == b"yes":
-        risks["no-appendfsync-on-rewrite no"] = "it does not sync while it saves, so a power cut then loses jobs"
+        risks["no-appendfsync-on-rewrite no"] = (
+            "it does not sync to disk while it saves, so a power cut during a save loses jobs"
+        )
     if (policy := info.get("maxmemory_policy", "noeviction")) != "noeviction":
         risks["maxmemory-policy noeviction"] = f"at maxmemory it evicts keys ({policy}), so jobs can vanish"
     return risks
@@ -94,7 +96,10 @@ def acl_advice(target: Target) -> str:
         " +time +info +cluster|slots +cluster|myid"
     )
     if target.user in (None, "default"):
-        return f"; give EchoMQ a user of its own, and name it in the URL: ACL SETUSER echomq {rules} on >PASSWORD"
+        return (
+            f"; create a separate user for EchoMQ, and put that user in the URL: ACL SETUSER echomq {rules} on "
+            ">PASSWORD"
+        )
     return f": ACL SETUSER {target.user} {rules}"
 
 

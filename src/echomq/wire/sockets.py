@@ -113,10 +113,10 @@ def receive(sock: socket.socket, replies: Reader) -> Answer:
     try:
         while (answer := replies.gets()) is NOT_YET:
             if not (data := sock.recv(1 << 16)):
-                raise ConnectionError("it closed the connection")
+                raise ConnectionError("the server closed the connection")
             replies.feed(data)
     except HiredisError as error:
-        raise ConnectionError(f"its reply cannot be read ({error})") from error
+        raise ConnectionError(f"could not parse the server's reply ({error})") from error
     return answer
 
 

@@ -34,12 +34,12 @@ class MessageBuffer:
 
     def __init__(self, channels: tuple[str, ...], buffer: int = BUFFER) -> None:
         if not channels:
-            raise InvalidInputError("subscribe to one channel or more")
+            raise InvalidInputError("subscribe() needs at least one channel")
         for channel in channels:
             if not isinstance(channel, str) or not channel:
-                raise InvalidInputError(f"channel {channel!r}: a text that is not empty is allowed")
+                raise InvalidInputError(f"a channel must be a non-empty string, not {channel!r}")
         if buffer < 1:
-            raise InvalidInputError(f"buffer={buffer!r}: room for 1 message or more is needed")
+            raise InvalidInputError(f"buffer must be at least 1 message, not {buffer!r}")
         self.channels = tuple(dict.fromkeys(channels))
         self.messages: deque[Message] = deque(maxlen=buffer)
         self.dropped = 0

@@ -91,7 +91,7 @@ class ChildResults:
         set_started(current.get(None), has_started=False)  # the job's thread has started, but not its function
         if isinstance(error, WireError):
             log.warning(
-                "%s %s: what its children returned cannot be read now, again in %d ms: %s",
+                "job %s (%s): could not read its children's results, and will try again in %d ms: %s",
                 self._claimed.id,
                 self._job.name,
                 _RETRY_MS,

@@ -32,8 +32,8 @@ class ClaimWarnings:
         if name not in self._without_codec:
             self._without_codec.add(name)
             log.warning(
-                "job %s of %s was sent without a codec, so its arguments are stored as plain JSON: "
-                "give every sender the codec that this worker has",
+                "job %s (%s) was sent without a codec, so its arguments are stored as plain JSON: configure every "
+                "sender with the same codec as this worker",
                 claimed.id,
                 name,
             )

@@ -72,7 +72,13 @@ class Declining:
             wait_ms = None if search.is_found or not may_wait else await self._wait_ms(queue, claimed)
         except EchoMQError as error:  # if in doubt, keep the job
             if self._may_log(name, is_found=False):
-                log.log(level, "%s: %s; it is postponed, as the other workers cannot be read: %s", subject, why, error)
+                log.log(
+                    level,
+                    "%s: %s; postponing the job, because the list of other workers could not be read: %s",
+                    subject,
+                    why,
+                    error,
+                )
             return Declined(_DELAY_MS, True, name, digest)
         if search.is_found:
             self._unknown_jobs.forget(claimed.id)
@@ -83,7 +89,10 @@ class Declining:
         if wait_ms is None:
             return Bury(why)
         if self._may_log(name, is_found=False):
-            message = "%s: %s; again in %d ms, and dead in %g s unless a worker has run it by then"
+            message = (
+                "%s: %s; the job will be tried again in %d ms, and will be dead in %g s unless a worker has run it by "
+                "then"
+            )
             log.log(level, message, subject, why, wait_ms, self._unknown_jobs.left_s(claimed.id))
         return Declined(wait_ms, True, name, digest)
 

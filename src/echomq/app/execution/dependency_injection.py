@@ -150,7 +150,9 @@ class LoopManager:
             if running.cancelled():
                 self._entered.cancel()
             else:
-                self._entered.set_exception(running.exception() or RuntimeError("it was left before it was entered"))
+                self._entered.set_exception(
+                    running.exception() or RuntimeError("the dependency was closed before it had been opened")
+                )
 
     def _request_exit(self, error: BaseException | None) -> None:
         if not self._leave.done():

@@ -90,16 +90,23 @@ class Isolation:
         alone = job.stalled >= ALONE_FROM and self._max_running_alone > 0
         waiting = self._waiting[alone]
         has_waited = waiting.pop((queue, job.id), None) is not None
-        why = f"{job.id} {name}: its lease has lapsed {'once' if job.stalled == 1 else f'{job.stalled} times'}"
+        why = f"{job.id} {name}: this job has stalled {'once' if job.stalled == 1 else f'{job.stalled} times'}"
         if (not alone and len(self._running) < self._max_running) or self._free_turns(alone=alone) > 0:
             self._running.append((active, alone))
             if alone:
                 log.warning("%s, so it runs by itself in a fresh process, as it may kill workers", why)
             return None
         if alone and not has_waited:
-            log.warning("%s and is to run by itself, %d at once; it waits in the queue", why, self._max_running_alone)
+            log.warning(
+                "%s and must run in isolation; it will wait in the queue, because this worker isolates only %d at once",
+                why,
+                self._max_running_alone,
+            )
         elif not has_waited:
-            log.info("%s; it waits in the queue, because recovered jobs leave one place to the others", why)
+            log.info(
+                "%s; it will wait in the queue, because the worker keeps one slot free for jobs that have not stalled",
+                why,
+            )
         waiting[queue, job.id] = job
         # The worker has to claim a postponed job again each time its delay ends. To keep such claims rare, the delay
         # grows with the number of waiting jobs, and with how long the most recently started stalled job has been
@@ -147,6 +154,6 @@ async def check_before_process(job: JobFunction[..., Any], queue: str, active: C
             if await job.mq.arun(mark_lapse_cause(queue, [active.job], "alone")):
                 return not_begun(active)
         except EchoMQError as error:
-            log.warning("%s %s is put off for %d ms: %s", active.job.id, job.name, PUT_OFF_MS, one_line(error))
+            log.warning("postponing job %s (%s) for %d ms: %s", active.job.id, job.name, PUT_OFF_MS, one_line(error))
             return Later(PUT_OFF_MS)
     return None if active.lease_ends > monotonic() else not_begun(active)

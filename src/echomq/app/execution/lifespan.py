@@ -86,7 +86,7 @@ class Lifespan:
                 task = self._task or self._new_task(asyncio.get_running_loop().create_future())
                 await asyncio.wait((built, task), return_when=asyncio.FIRST_COMPLETED)
                 if not built.done():
-                    return StartupError(f"the dependency {need.name} cannot be built: its task was cancelled")
+                    return StartupError(f"could not build the dependency {need.name}: its task was cancelled")
                 if (error := built.result()) is not None:
                     return error
         return None
@@ -146,7 +146,7 @@ class Lifespan:
         finally:
             hurried.cancel()
         if not self._task.done():
-            log.warning("at the end of the worker: %s is cut short", self.closing or "what it still does")
+            log.warning("the worker is shutting down without waiting for %s", self.closing or "the remaining cleanup")
             await self._cancel_and_wait(self._task)
 
     @property
@@ -215,7 +215,8 @@ class Lifespan:
             self.state.update(cast("Mapping[str, object]", yielded))
         elif yielded is not None:
             raise InvalidInputError(
-                f"it yields {type(yielded).__name__}; a mapping for current_job().state, or nothing"
+                "a lifespan function must yield a mapping for current_job().state, or nothing, not "
+                f"{type(yielded).__name__}"
             )
 
     async def _open(self, need: Dependency, stack: AsyncExitStack) -> None:
@@ -241,7 +242,7 @@ class Lifespan:
             await _call(function)
         except BaseException as error:
             _raise_if_cancelled(error)
-            log.exception("at the end of the worker: %s raised", name)
+            log.exception("%s raised an exception while the worker was shutting down", name)
         finally:
             self.closing = None
 
@@ -281,7 +282,7 @@ def _raise_if_cancelled(error: BaseException) -> None:
 
 
 def _startup_error(source: str, error: BaseException) -> StartupError:
-    log.error("%s raised; the worker does not start", source, exc_info=error)
+    log.error("%s raised an exception, so the worker could not start", source, exc_info=error)
     return StartupError(f"{source} raised {type(error).__name__}: {one_line(error)}")
 
 

@@ -47,7 +47,7 @@ class Place:
         on_change: Callable[[Place], None],
     ) -> None:
         self._number, self._start, self._end, self._on_change = number, start, end, on_change
-        self._name = "an isolated job process" if number is None else f"the job process in place {number}"
+        self._name = "an isolated job process" if number is None else f"job process number {number}"
         self.process: JobProcess | None = None
         self._predecessor: JobProcess | None = None
         self.has_job = False
@@ -115,7 +115,7 @@ class Place:
         if self.backoff is not None:
             self.backoff.cancel()
         if self.task is not None and self.task.cancel() and self.process is not None:
-            self.process.kill("it is not ready, and no job waits for it")
+            self.process.kill("it was still loading, and no job is waiting for it")
         self.retire()
 
     def _is_used(self) -> bool:
@@ -129,7 +129,7 @@ class Place:
             self.errors.pop(needs_of, None)
             self.errors[needs_of] = one_line(error, 500) or type(error).__name__
             if self._number is not None:
-                log.error("in place %d, %s", self._number, error)
+                log.error("job process number %d could not load: %s", self._number, error)
             # The load failed, so replace the process to clear any state that the failure left. Keep the process,
             # though, if it has already built the dependencies of other jobs.
             if self.process is not None and not any(self.process.loaded):
@@ -155,7 +155,7 @@ class Place:
     def _on_exit(self, process: JobProcess, code: int) -> None:
         if process is self.process and self.task is None and not self.has_job:
             if not process.is_killed:
-                log.warning("%s ended with %s while it was idle", self._name, exit_text(code))
+                log.warning("%s exited with %s while it was idle", self._name, exit_text(code))
                 self._back_off()
             self.retire()
             self._on_change(self)
@@ -173,7 +173,7 @@ class Place:
     def _warn_after(self, wait_s: float, total_s: float, needs_of: str | None) -> None:
         def warn() -> None:
             target = "the app" if needs_of is None else f"the dependencies of {needs_of}"
-            doing = "waiting for its predecessor to exit" if self.process is None else f"loading {target}"
+            doing = "waiting for the previous process to exit" if self.process is None else f"loading {target}"
             log.warning("%s is still %s after %g s", self._name, doing, total_s)
             self._warn_after(total_s, 2 * total_s, needs_of)
 

@@ -87,7 +87,7 @@ class ProcessLink:
             except OSError as error:
                 raise LinkClosedError(str(error)) from error
             if not data:
-                raise LinkClosedError("the other end has gone")
+                raise LinkClosedError("the other process closed the connection")
             self._frames.feed(data)
         return message
 

@@ -50,7 +50,7 @@ class Template:
             status.close()
             if not isinstance(error, ConnectionError):
                 raise
-            log.warning("the template of --preload has ended: from now on, each new process imports the app itself")
+            log.warning("the template of --preload has ended: from now on, each new process will import the app itself")
             self.close()
             return None
         return ForkedProcess(status, death_signal)
@@ -87,7 +87,7 @@ class ForkedProcess:
             answer = status.recv(MESSAGE_BYTES)
         if not answer:
             status.close()
-            raise OSError("the template of --preload did not fork")
+            raise OSError("the template process for --preload did not fork a new process")
         status.settimeout(None)
         self.pid = int(answer)
 

@@ -43,13 +43,13 @@ def fork_template(main: ForkedMain) -> Template:
                 requests.close()
                 _TemplateLoop(inbox, main, mask).serve()
             except Exception:
-                log.exception("the template of --preload has failed")
+                log.exception("the template process for --preload failed")
             finally:
                 os._exit(0)
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         inbox.close()
-    log.info("the app is preloaded; the template is process %d", pid)
+    log.info("preloaded the app; new processes will be forked from the template, process %d", pid)
     return Template(requests, pid)
 
 
@@ -127,13 +127,13 @@ class _TemplateLoop:
         death_signal, count = map(int, request.split())
         try:
             if len(fds) < count:
-                raise OSError("it has too many open files")
+                raise OSError("too many open files")
             if not (pid := os.fork()):
                 _exit_after(lambda: self._run_child(death_signal, *fds))
             child = self._children[pid] = _Child(socket.socket(fileno=fds.pop(0)), death_signal)
             child.report(pid)
         except OSError as error:
-            log.error("the template of --preload cannot fork: %s", error)
+            log.error("the template process for --preload could not fork: %s", error)
         for fd in fds:
             os.close(fd)
 

@@ -34,7 +34,7 @@ def slot_range(concurrency: int | str, pool: int | None = None) -> tuple[int, in
         raise InvalidInputError(
             f"concurrency must be an integer, 'auto', or 'auto:N' for at most N jobs at once, not {concurrency!r:.200}"
         )
-    most = integer("the maximum of concurrency auto", int(auto[1] or AUTO_MAX), least=1, most=MAX_CONCURRENCY)
+    most = integer("N in concurrency auto:N", int(auto[1] or AUTO_MAX), least=1, most=MAX_CONCURRENCY)
     return min(max(CONCURRENCY, pool or 0), most), most
 
 

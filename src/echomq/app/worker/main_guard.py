@@ -24,8 +24,8 @@ from echomq.identity.errors import InvalidInputError
 def missing_guard(where: str) -> InvalidInputError:
     """Build the error for a missing `__main__` guard at the source location `where`."""
     return InvalidInputError(
-        f"{where} starts a worker whenever it is imported, and the worker's child processes import it: "
-        'put that line, and any that send jobs, under `if __name__ == "__main__":`'
+        f"{where} starts a worker whenever it is imported, and the worker's child processes import it: put that line, "
+        'and any lines that send jobs, under `if __name__ == "__main__":`'
     )
 
 

@@ -69,5 +69,5 @@ class PoolLoading:
     def _begin(self) -> None:
         jobs = [job for job in self._mq.jobs.values() if job.defaults.process and job.queue in self._queues]
         if jobs:
-            log.info("the job processes are loading; no job is claimed until all are ready")
+            log.info("the job processes are loading; the worker will claim no jobs until all of them are ready")
         self._pool.keep_warm(map(needs_of, jobs))

@@ -31,7 +31,7 @@ def preloaded(address: Address, *, supervises: bool = False) -> Generator[App]:
     """
     if not system.CAN_PRELOAD:
         raise InvalidInputError(
-            f"--preload needs Linux, where forking is safe, and this is {system.NAME}: leave it out"
+            f"--preload needs Linux, where forking is safe, but this system is {system.NAME}: remove the flag"
         )
     # Imported late, because the module needs Unix.
     from echomq.app.processes.template_process import fork_template
@@ -49,7 +49,7 @@ def preloaded(address: Address, *, supervises: bool = False) -> Generator[App]:
     try:
         process_link.use_template(fork_template(process_link.run_forked))
     except OSError as error:
-        raise EchoMQError(f"the template of --preload cannot be started: {error}") from error
+        raise EchoMQError(f"could not start the template process for --preload: {error}") from error
     atexit.register(gc.unfreeze)  # frozen objects are not finalized, so the app's open files would not be flushed
     try:
         yield mq
@@ -62,7 +62,7 @@ def preloaded(address: Address, *, supervises: bool = False) -> Generator[App]:
 def _limit_exit() -> None:
     threading.main_thread().join()  # returns when the program starts to exit, which may be long after the command
     time.sleep(own_process.MARGIN_S)
-    log.error("the supervisor exits without waiting any longer for the app's threads or atexit functions")
+    log.error("the supervisor is exiting without waiting any longer for the app's threads or atexit functions")
     own_process.end_process(1)
 
 

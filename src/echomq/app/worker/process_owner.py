@@ -94,7 +94,9 @@ class ProcessOwner:
             self._end.in_order()
         else:
             if host.in_threads:
-                log.warning("it has stopped, but jobs still run in threads; their results will be ignored")
+                log.warning(
+                    "the worker has stopped, but some jobs are still running in threads; their results will be ignored"
+                )
             own_process.close_without_waiting(runner.get_loop())
 
     async def _serve_with_signals(self) -> None:
@@ -138,7 +140,7 @@ class ProcessOwner:
 
         def end() -> None:
             if self._may_end_process():
-                self._end.now("it was told to stop at once")
+                self._end.now("the worker was told to stop at once")
 
         if self._may_end_process():
             call_after(CLEANUP_TIMEOUT_S, end)
@@ -154,7 +156,10 @@ class ProcessOwner:
         This does nothing if the worker is stopping or doesn't own the process, since the cause may then not be a job.
         """
         if self.owns_process and not self._is_stopping():
-            log.error("a job has cancelled the worker's own tasks, or stopped its loop: it ends, and its leases lapse")
+            log.error(
+                "a job cancelled the worker's tasks or stopped its event loop; the worker is exiting, and its active "
+                "jobs will stall"
+            )
             own_process.end_process(1)
 
     def _is_dedicated(self) -> bool:

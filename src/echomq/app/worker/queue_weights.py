@@ -36,29 +36,32 @@ def weights_of(mq: App, wanted: Queues | None, order: Order) -> dict[str, int]:
             "EchoMQ(imports=[...]) or with --import"
         )
     if wanted is None and order == "strict":
-        raise InvalidInputError("a strict order is that of the queues given: give queues=[...], the first one first")
+        raise InvalidInputError(
+            "order='strict' needs a list of queues: pass queues=[...], with the most urgent queue first"
+        )
     if wanted is None:
         return dict.fromkeys(known, 1)
     if isinstance(wanted, str):
-        raise InvalidInputError(f"queues must be a list of names, not a text; write queues=[{wanted!r:.200}]")
+        raise InvalidInputError(f"queues must be a list of names, not a string: write queues=[{wanted!r:.200}]")
     if not isinstance(wanted, Iterable):
-        raise InvalidInputError(f"queues must be a list of names, or weights by name, not {wanted!r:.200}")
+        raise InvalidInputError(f"queues must be a list of names, or a dict of names and weights, not {wanted!r:.200}")
     given: Any = wanted
     weights: dict[Any, Any] = dict(given) if isinstance(wanted, Mapping) else dict.fromkeys(given, 1)
     if order == "strict" and any(weight != 1 for weight in weights.values()):
         raise InvalidInputError(
-            "in a strict order a queue has no weight: give weights, or order='strict' and the names, first one first"
+            "queue weights cannot be combined with order='strict': remove that option, or pass only the names, with "
+            "the most urgent queue first"
         )
     checked: dict[str, int] = {}
     for queue, weight in weights.items():
         if not isinstance(queue, str):
-            raise InvalidInputError(f"queues must be a list of names, not of {type(queue).__name__}: {queue!r:.200}")
+            raise InvalidInputError(f"each queue name must be a string, not {type(queue).__name__}: {queue!r:.200}")
         if mq.queue_name(queue) not in known:
             _check_former_queue(mq, queue, weights)
         checked_weight = integer(f"the weight of queue {queue!r}", cast("int", weight), least=1, most=MAX_WEIGHT)
         checked.setdefault(mq.queue_name(queue), checked_weight)
     if not checked:
-        raise InvalidInputError("a worker needs one queue or more")
+        raise InvalidInputError("a worker needs at least one queue")
     return checked
 
 
@@ -73,10 +76,10 @@ def _check_former_queue(mq: App, queue: str, wanted: Iterable[object]) -> None:
     serves_known_queue = any(isinstance(name, str) and mq.queue_name(name) in mq.queues for name in wanted)
     if not serves_known_queue or get_close_matches(queue.removeprefix(prefix)[:MAX_CHARS], own, cutoff=0.7):
         raise InvalidInputError(
-            f"no job is in queue {queue!r}; there are jobs in {nearest(queue, mq.queues)}; to serve it all the same, "
-            "name it in EchoMQ(queues=[...])"
+            f"no job function of this app uses queue {queue!r} (did you mean {nearest(queue, mq.queues)}?); to serve "
+            "it anyway, add it to EchoMQ(queues=[...])"
         )
-    log.warning("no job of this app is in queue %s; this worker serves it all the same", queue)
+    log.warning("no job function of this app uses queue %s; this worker will serve it anyway", queue)
 
 
 def process_queues(mq: App) -> set[str]:
@@ -106,7 +109,7 @@ def reserved_slots(concurrency: int, queues: int) -> ReservedSlots | None:
     if queues <= 1:
         return None
     if concurrency == 1:
-        log.info("%d queues share one slot, so a long job in one keeps the others waiting", queues)
+        log.info("%d queues share one slot, so a long job in one queue will keep the others waiting", queues)
         return None
     return ReservedSlots(concurrency, queues, _envelope_head_of)
 

@@ -20,7 +20,7 @@ from echomq.identity.errors import InvalidInputError
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 
 _POLL_S: Final = 1.0
-STUCK: Final = "all its concurrency is used up by functions that keep running after their timeout"
+STUCK: Final = "all of the worker's slots are held by functions that are still running after their timeout"
 _RESTARTED: Final = "_ECHOMQ_RESTARTED"
 
 
@@ -31,8 +31,8 @@ def check_max_rss(max_rss: int) -> None:
     """
     if (size := system.rss_bytes()) > max_rss:
         raise InvalidInputError(
-            f"max_rss is {max_rss:,} bytes, and a worker of this app has {size:,} before its first job: allow more, "
-            f"{2 * size / 1e6:,.0f}M say"
+            f"max_rss is {max_rss:,} bytes, but a worker of this app already uses {size:,} bytes before its first "
+            f"job: raise the limit, for example to {2 * size / 1000000.0:,.0f}M"
         )
 
 
@@ -47,12 +47,15 @@ async def limit_reached(budget: SharedConcurrency, max_rss: int | None, stuck: C
     try:
         while not spent.done():
             if max_rss is not None and (size := system.rss_bytes()) > max_rss:
-                return f"it has {size / 1e6:,.0f} MB of memory, and {max_rss / 1e6:,.0f} MB are allowed"
+                return (
+                    f"the worker is using {size / 1000000.0:,.0f} MB of memory, over its limit of "
+                    f"{max_rss / 1000000.0:,.0f} MB"
+                )
             if was_stuck and stuck():
                 return STUCK
             was_stuck = stuck()
             await asyncio.wait((spent,), timeout=_POLL_S)
-        return "it has run as many jobs as it may"
+        return "the worker has reached its max_jobs limit"
     finally:
         spent.cancel()
 
@@ -87,7 +90,7 @@ class Restart:
                 os.chdir(self._folder)
             os.execve(sys.executable, self._command, self._environment)  # noqa: S606  (our own command line)
         except OSError as error:
-            log.error("it cannot start itself anew, and ends: %s", error)
+            log.error("could not restart the worker, exiting: %s", error)
         end_process(1)
 
 

@@ -172,7 +172,7 @@ class Handover:
             if not decl.is_separate and own.place not in other.links:
                 yield update(other, linked([own.place], other))
             elif (yield update(own, _new_rota())):
-                log.info("the schedule %s is separate from %s", own.place, other.place)
+                log.info("treating the schedule %s as separate from %s", own.place, other.place)
             return True
         self._versions += [other] * is_version
         # Leave `other` alone if it is already inactive, or if this worker's code declares it. Also leave it if this
@@ -182,7 +182,10 @@ class Handover:
         if declarers:
             self._running += [other] * is_version
         elif (yield self._deactivate(other)):
-            log.info("the schedule %s rests, since no live worker declares it", other.place)
+            log.info(
+                "the schedule %s is now resting and will create no jobs, because no live worker declares it",
+                other.place,
+            )
         return not declarers
 
     def _read_linked(self) -> Plan[list[StoredSchedule]]:
@@ -249,9 +252,13 @@ class Handover:
             yield update(self._own, {"waiting": f"[{since_ms},{now_ms}]"})
         if is_new or self._starting:
             limit = ", for 15 minutes at most" if has_limit else ""
-            hint = "" if decl.succeeds(running[0]) else "; if the two are separate, declare it with formerly=False"
-            why = f"workers with other code declare {running[0].place}{limit}{hint}"
-            log.warning("the schedule %s waits while %s", decl.place, why)
+            hint = (
+                ""
+                if decl.succeeds(running[0])
+                else "; if these are two separate schedules, declare the new one with formerly=False"
+            )
+            why = f"workers with different code declare {running[0].place}{limit}{hint}"
+            log.warning("the schedule %s will not run while %s", decl.place, why)
         return False
 
     def _deactivate(self, other: StoredSchedule) -> Call[bool]:
@@ -288,11 +295,13 @@ class Handover:
         self.took_over_from = last.place if is_done else None
         if is_done and last is not own:
             hint = "" if decl.succeeds(last) else ", which inherits its next run and count"
-            log.info("the schedule %s goes on as %s%s", last.place, own.place, hint)
+            log.info("the schedule %s now continues as %s%s", last.place, own.place, hint)
         elif is_done:
-            log.info("the schedule %s no longer rests", own.place)
+            log.info("the schedule %s is no longer resting, and will create jobs again", own.place)
         if is_done and separate:
-            log.warning("the schedule %s has waited 15 minutes, and now runs beside %s", own.place, separate[0].place)
+            log.warning(
+                "the schedule %s has waited for 15 minutes, and will now run alongside %s", own.place, separate[0].place
+            )
 
     def _copy(self, last: StoredSchedule, more: Fields) -> Call[bool]:
         """Copy the timing and history of `last` to this schedule, with the arguments that this code declares.

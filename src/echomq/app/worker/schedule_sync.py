@@ -175,7 +175,9 @@ class ScheduleSync:
             if finding:
                 break
         else:
-            log.error("the schedule %s kept changing while it was read, so it may not be up to date", place)
+            log.error(
+                "the schedule %s kept changing while this worker was reading it, so it may not be up to date", place
+            )
         if source and source != place:
             self.report.moved += ((source, place),)
         self.findings.pop(place, None)
@@ -190,9 +192,13 @@ class ScheduleSync:
         if not (yield from self._register(decl, None, with_pause=True)):
             return None
         if decl.place not in self.unstarted:
-            log.warning("the schedule %s was gone from the server, and is registered again", decl.place)
+            log.warning("the schedule %s was missing from the server, so this worker registered it again", decl.place)
         elif decl.formerly:
-            log.info("the schedule %s starts afresh: formerly names %s, which is not stored", decl.place, decl.formerly)
+            log.info(
+                "starting %s as a new schedule, because its formerly option names %s, which is not on the server",
+                decl.place,
+                decl.formerly,
+            )
         self.created.add(decl.place)
         return Finding.SETTLED
 
@@ -214,9 +220,12 @@ class ScheduleSync:
         if not (yield from self._register(decl, record, with_pause=starting or has_inherited)):
             return None
         if not must_register:
-            log.warning("the schedule %s was stored as no live worker declares it, and is reset", place)
+            log.warning(
+                "reset the schedule %s to this worker's definition, because no live worker declares the stored one",
+                place,
+            )
         if has_inherited and record.history.paused and decl.timing.paused is None:
-            log.warning("the schedule %s stays paused; to run it: %s", place, _command(place, "resume"))
+            log.warning("the schedule %s is still paused; to resume it, run: %s", place, _command(place, "resume"))
         if own.text("left_id") and (again := (yield read(place))):
             yield from check_left_behind(again)
         return Finding.PENDING if own.text("left_id") else Finding.SETTLED
@@ -242,10 +251,10 @@ class ScheduleSync:
         if done.verdict is not Registration.UNCHANGED or decl.place not in self.report.registered:
             self.report.registered[decl.place] = done
         if done.dropped:
-            log.warning("the schedule %s has new times; missed runs dropped: %d", decl.place, done.dropped)
+            log.warning("the times of the schedule %s have changed; missed runs dropped: %d", decl.place, done.dropped)
         if seen is None and done.next_run is None and not timing.paused:
-            why = "no slot lies between now and its end"
-            log.warning("the schedule %s, declared by job %s, never runs: %s", decl.place, decl.job.name, why)
+            why = "it has no scheduled time between now and its end"
+            log.warning("the schedule %s, declared by job %s, will never run: %s", decl.place, decl.job.name, why)
         yield from _mark_declared(decl, overwrite=True)
         return True
 
@@ -275,14 +284,14 @@ class ScheduleSync:
                     forgotten += [place] * (stored.record.next_ms is not None)
                 elif not (stays := not (yield delete(stored))):
                     self.report.removed += (place,)
-                    log.info("the schedule %s is removed, since no live worker declares it", place)
+                    log.info("removed the schedule %s, because no live worker declares it", place)
             leftovers.remove(place)
             leftovers += [place] * stays
         if forgotten:
             named, more = ", ".join(map(str, forgotten[:_MAX_NAMES_LOGGED])), len(forgotten) - _MAX_NAMES_LOGGED
             log.warning(
-                "schedules that the code no longer declares still run: %s; end one with `%s`, or all of the app's in a "
-                "worker's queues by starting it with --prune-schedules",
+                "schedules that the code no longer declares still run: %s; remove one with `%s`, or start a worker "
+                "with --prune-schedules to remove all of this app's undeclared schedules from its queues",
                 f"{named} and {more} more" if more > 0 else named,
                 _command(forgotten[0], "remove"),
             )

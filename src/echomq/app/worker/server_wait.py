@@ -64,7 +64,7 @@ class ServerWait:
         except EchoMQError as refusal:
             if not is_outage(refusal):
                 return False
-            log.warning("%s; the hooks run again when the server is there", error)
+            log.warning("%s; the startup hooks will run again once the server is reachable", error)
             await self.retry(self._connect)
             return True
         return is_outage(error.__cause__)

@@ -145,12 +145,12 @@ class StopSignals:
             handler = signal.getsignal(number)
             ignored = handler is signal.SIG_IGN and number is signal.SIGTERM
             if handler in (signal.SIG_DFL, signal.default_int_handler) or ignored:
-                log.warning("a job has removed the worker's handler of %s; it is set again", number.name)
+                log.warning("a job removed the worker's %s handler; reinstalling it", number.name)
                 self._set_handler(number)
             elif self._marked is not None and handler == self._marked.func:
                 log.warning(
-                    "loop.add_signal_handler() in a job or hook has replaced the worker's handler of %s, so that "
-                    "signal no longer stops the worker: clean up in @mq.on_shutdown, or give the job process=True",
+                    "a job or hook replaced the worker's %s handler with loop.add_signal_handler(), so that signal no "
+                    "longer stops the worker: clean up in @mq.on_shutdown instead, or set process=True on the job",
                     number.name,
                 )
                 self._mark(number)
@@ -173,9 +173,13 @@ class StopSignals:
                 return
         if not self._is_stopping():
             self._stop()
-            log.info("%s: no more claims; running jobs have %g s to end", number.name, self._grace_ms / 1_000)
+            log.info(
+                "received %s: the worker will claim no more jobs, and running jobs have %g s to finish",
+                number.name,
+                self._grace_ms / 1_000,
+            )
         elif not self._supervised:
-            log.warning("%s again: running jobs are handed back at once", number.name)
+            log.warning("received %s again: handing back the running jobs at once", number.name)
             self._stop()
 
 
@@ -204,7 +208,8 @@ def _on_stray_alarm(*_: object) -> None:
     """
     with suppress(RuntimeError):  # the loop has stopped
         asyncio.get_running_loop().call_soon_threadsafe(
-            log.warning, "SIGALRM is ignored: a job has set an alarm without a handler (use process=True for alarms)"
+            log.warning,
+            "ignoring SIGALRM: a job set an alarm without a handler (use process=True for jobs that set alarms)",
         )
 
 
@@ -296,7 +301,7 @@ class SecondSignal:
                 if not is_repeat:
                     self._on_first()
                 elif not self._wait_for_loop() and self._may_exit():
-                    self._end(f"{signal.Signals(byte).name} again, while something blocks the event loop")
+                    self._end(f"received {signal.Signals(byte).name} again while the event loop was blocked")
                 is_repeat = True
 
     def _wait_for_loop(self) -> bool:

@@ -131,7 +131,9 @@ def set_rate(queue: str, n: int | None, *, period_ms: int | None = None) -> Call
     if n is None:
         return _set(queue, "set rate", max=None, period_ms=None)
     if period_ms is None:
-        raise InvalidInputError("a rate needs period_ms: n claims in how many milliseconds")
+        raise InvalidInputError(
+            "a rate limit needs period_ms, the number of milliseconds in which n claims are allowed"
+        )
     return _set(
         queue,
         "set rate",
@@ -242,7 +244,10 @@ def _notify_remote_parents(queue: str) -> Plan[None]:
     with suppress(StateError, msgspec.DecodeError):  # ignore a flow that cannot be finished: its backup is dropped
         yield from finish_interrupted(queue)
     if refusal := (yield from deliver_outbox(queue)):
-        refusal.add_note(f"queue {queue} is deleted in part: it keeps the notice for this parent until that is mended")
+        refusal.add_note(
+            f"queue {queue} was only partly deleted: it will keep a child job's outcome for this parent until the "
+            "error is fixed"
+        )
         raise refusal
 
 
@@ -254,7 +259,7 @@ def update_data(queue: str, job_id: str, payload: bytes | str) -> Call[bool]:
 
 def _text(what: str, value: str, limit: int) -> bytes:
     if not isinstance(value, str):
-        raise InvalidInputError(f"{what} must be text, not {type(value).__name__}: {value!r:.200}")
+        raise InvalidInputError(f"{what} must be a string, not {type(value).__name__}: {value!r:.200}")
     return encoded(what, cut_to(value, limit))
 
 

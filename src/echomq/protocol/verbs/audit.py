@@ -213,7 +213,7 @@ def _job_breaches(k: Keys, odd: dict[bytes, tuple[bytes, ...]]) -> Plan[list[Bre
         yield from check(job_id for job_id in ids if job_id not in odd and _is_job(job_id))
     for suspects in batches(balance.short_of_children(), IN_MEMORY):
         for parent, (waits, existing) in (yield from stuck_parents(k, suspects)).items():
-            problem = f"held for good: it waits for {waits} children, and {existing} of them exist"
+            problem = f"held forever: the job is waiting for {waits} children, but only {existing} of them exist"
             breaches.append(Breach(parent.decode(), problem))
     return sorted(dict.fromkeys(breaches), key=lambda breach: breach.subject)
 

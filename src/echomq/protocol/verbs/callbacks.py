@@ -81,7 +81,7 @@ class OwedCallback:
                 rest[size:],
             )
         except ValueError as error:
-            raise InvalidInputError(f"an owed callback cannot be read: {entry[:200]!r}: {error}") from error
+            raise InvalidInputError(f"could not read the callback entry {entry[:200]!r}: {error}") from error
 
 
 def owed_callbacks(queue: str, *, limit: int = 100) -> Call[tuple[bytes, ...]]:
@@ -107,7 +107,7 @@ def admit_callback(queue: str, entry: bytes, callback: Callback | None) -> Call[
     Raises `KindError` for an id that is not a job id. At `maxmemory` the call is refused before any write.
     """
     if not isinstance(entry, bytes):
-        raise InvalidInputError(f"an owed callback must be bytes, not {type(entry).__name__}: {entry!r:.200}")
+        raise InvalidInputError(f"a callback entry must be bytes, not {type(entry).__name__}: {entry!r:.200}")
     k = keys(queue)
     # With nothing to enqueue, remove the entry with a plain LREM, which works even on a full server.
     if callback is None:

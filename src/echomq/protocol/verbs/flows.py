@@ -150,7 +150,7 @@ _RepeatCheck = Callable[[], Plan[bool]]
 
 def _checked(node: Node) -> Node:
     if not isinstance(node, Node):
-        raise InvalidInputError(f"a flow is made of Nodes, not {type(node).__name__}: {node!r:.200}")
+        raise InvalidInputError(f"each node of a flow must be a Node, not {type(node).__name__}: {node!r:.200}")
     check_queue(node.queue)
     check_job(node.id)
     payload_of(node.payload)
@@ -172,12 +172,13 @@ def _link_shared_children(siblings: Sequence[Node]) -> list[Node]:
             sharing.append(node)
         elif node.shares_child or (sharing and len(node.children) != 1):
             raise InvalidInputError(
-                f"{node.id} has {len(node.children)} children: only a node's one child can be shared"
+                f"{node.id} has {len(node.children)} children, but a child can be shared only if it is its parent's "
+                "only child"
             )
         elif len(sharing) >= MOST_SHARING:
             raise InvalidInputError(
-                f"{len(sharing) + 1:,} jobs of a flow wait for the same one; at most {MOST_SHARING:,} are allowed: let "
-                "that job enqueue them"
+                f"{len(sharing) + 1:,} jobs of a flow wait for the same job, but at most {MOST_SHARING:,} may do so: "
+                "have that job enqueue them instead"
             )
         elif sharing:
             child, also = (
@@ -200,7 +201,7 @@ def _link_shared_children(siblings: Sequence[Node]) -> list[Node]:
         else:
             linked.append(node)
     if sharing:
-        raise InvalidInputError(f"{sharing[-1].id} shares a child, but no sibling before it has one")
+        raise InvalidInputError(f"{sharing[-1].id} has shares_child set, but no earlier sibling has a child to share")
     return linked[::-1]
 
 
@@ -229,7 +230,9 @@ def _levels(tops: Sequence[Node], seen: set[str]) -> list[list[_NodeAndParent]]:
         levels.append(level)
         level = next_level
     if not root.children:
-        raise InvalidInputError(f"flow {root.id} has no child: a parent waits for at least one; use enqueue")
+        raise InvalidInputError(
+            f"flow {root.id} has no children, but a parent needs at least one; use enqueue for a single job"
+        )
     return levels if len(tops) == 1 else [levels[0][:1], levels[0][1:], *levels[1:]]
 
 
@@ -247,11 +250,13 @@ def _repeated_id_error(
         path.insert(0, parent.id)
         if parent.id == node.id:
             return InvalidInputError(
-                f"flow {root.id} has a cycle: {node.id} is below itself ({' > '.join(path)}), and would wait for its "
-                "own end; give the lower node an id of its own"
+                f"flow {root.id} has a cycle: {node.id} is its own descendant ({' > '.join(path)}), and would wait "
+                "for itself; use a different id for the descendant"
             )
         parent = parent_of.get(parent.id)
-    return InvalidInputError(f"flow {root.id} names {node.id} twice: every node is a job of its own, with its own id")
+    return InvalidInputError(
+        f"flow {root.id} contains the id {node.id} twice: each node is a separate job, and needs a unique id"
+    )
 
 
 def _parts(nodes: Iterable[_NodeAndParent]) -> Iterator[list[_NodeAndParent]]:
@@ -377,8 +382,8 @@ def _add_batch(
         if parent is None or parent.id not in outcomes:
             raise
         raise StateError(
-            f"{error}; the flow is added in part, and {parent.id} in queue {parent.queue} is held for ever: "
-            "remove_job that one, or free the id and add the same flow again",
+            f"{error}; the flow was only partly added, so {parent.id} in queue {parent.queue} will wait forever: "
+            "remove it with remove_job, or free the id and add the same flow again",
             reply=error.reply,
         ) from error
     return dict(zip((node.id for node, _ in nodes), verdicts, strict=True))
@@ -512,7 +517,9 @@ def _add_across_queues(levels: Sequence[Sequence[_NodeAndParent]]) -> Plan[Mappi
     except DisconnectedError as error:
         raise interrupted_error(root.id, error) from error
     except EchoMQError as error:
-        error.add_note(f"flow {root.id} is added in part; a worker of queue {root.queue} adds the rest when it can")
+        error.add_note(
+            f"flow {root.id} was only partly added; a worker of queue {root.queue} will add the rest when it can"
+        )
         raise
     with suppress(EchoMQError):  # the flow is complete, and a worker will drop the backup
         yield flow_backups.drop(root.queue, digest)

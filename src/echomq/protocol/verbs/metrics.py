@@ -30,7 +30,7 @@ def count(queue: str, name: str) -> Call[int]:
     """One of the counts by its name: pending (flat), active, schedule, dead, completed or failed."""
     names = [field.name for field in fields(Counts)]
     if name not in names:
-        raise InvalidInputError(f"there is no count of {name!r}: {', '.join(names)} are counted")
+        raise InvalidInputError(f"unknown count {name!r}: the name must be one of {', '.join(names)}")
     return Call(
         "count", (keys(queue).pending,), (), lambda reply: getattr(_counts(reply), name), _COUNTS, subject=queue
     )

@@ -121,7 +121,10 @@ def upsert(
     Give exactly one of `first_run_ms` (Unix ms on the caller's clock) and `first_in_ms` (from the server's time).
     """
     if (first_run_ms is None) == (first_in_ms is None):
-        raise InvalidInputError("give exactly one of first_run_ms (Unix ms) and first_in_ms (from the server's now)")
+        raise InvalidInputError(
+            "pass exactly one of first_run_ms (Unix time in ms) and first_in_ms (counted from the server's current "
+            "time)"
+        )
     first = (
         ("at", milliseconds("first_run_ms", first_run_ms))
         if first_run_ms is not None
@@ -178,7 +181,7 @@ def fire(
     """
     k = keys(queue)
     if not isinstance(score, str) or not score:
-        raise InvalidInputError(f"score must be the text that due gave, not {score!r}")
+        raise InvalidInputError(f"score must be the string that due() returned, not {score!r}")
     made: tuple[Arg, ...] = ()
     if payload is not None:
         made = (payload_of(payload), sha1(template, usedforsecurity=False).hexdigest())

@@ -80,7 +80,7 @@ def keep_leases(
     for job_id, token in jobs:
         args += (check_job(job_id), token_of(token))
     if len(args) == 3:
-        raise InvalidInputError("keep needs at least one job")
+        raise InvalidInputError("keep_leases needs at least one job")
     return fitted(Call("keep", (k.active,), tuple(args), _kept_leases, _RENEW_LEASES, subject=queue))
 
 
@@ -94,7 +94,7 @@ def beat(queue: str, name: str, info: bytes | str, *, forget_ms: int = FORGET_MS
     """Record a worker's heartbeat and JSON `info` at the server's time. Return the number of registered workers."""
     encoded_info = payload_of(info)
     if not encoded_info:
-        raise InvalidInputError(f"info of worker {name!r} is empty: give at least {{}}, or call unregister")
+        raise InvalidInputError(f"the info of worker {name!r} is empty: pass at least {{}}, or call unregister")
     return _heartbeat(queue, within("worker name", name, MAX_NAME), encoded_info, forget_ms)
 
 

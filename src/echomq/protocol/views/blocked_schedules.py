@@ -19,9 +19,9 @@ from echomq.protocol.views.queue_view import minted_ms
 MAX_LISTED: Final = 200
 _ADVICE: Final = {
     "active": "is still running: if it hangs, cancel it or restart its worker, and give the job a timeout",
-    "pending": "still waits to start: give the job a higher priority, or add workers",
+    "pending": "is still waiting to start: give the job a higher priority, or add workers",
 }
-_OTHER_ADVICE: Final = "is waiting, such as for a retry: look at the job, or cancel it"
+_OTHER_ADVICE: Final = "is waiting, for example for a retry: inspect the job, or cancel it"
 
 _VIEW_BLOCKED = script("view_blocked")
 

@@ -127,8 +127,8 @@ def copy_warning(name: str) -> str:
     """Return the warning that a queue is an incomplete copy, with the two ways to end that."""
     return (
         "it is an incomplete copy, so jobs may be missing: keep the old server, and either repeat `echomq copy` with "
-        "--restart, which deletes the jobs sent here since, "
-        f"or accept the queue as it is with DEL {keys(name).copying}"
+        "--restart, which deletes the jobs sent here since the copy, or accept the queue as it is with DEL "
+        f"{keys(name).copying}"
     )
 
 

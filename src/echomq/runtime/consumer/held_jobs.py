@@ -55,11 +55,11 @@ class HeldJobs:
                 answers = conn.run_many(release_call(queue, active) for queue, active in held)
         except (EchoMQError, OSError) as error:
             lost, leases = counted(len(held), "job"), "its lease" if len(held) == 1 else "their leases"
-            log.warning("%s could not be handed back; %s will lapse: %s", lost, leases, one_line(error))
+            log.warning("could not hand back %s; %s will expire: %s", lost, leases, one_line(error))
             return
         for (queue, active), answer in zip(held, answers, strict=True):
             if isinstance(answer, EchoMQError):
-                log.warning("job %s of %s could not be handed back: %s", active.job.id, queue, one_line(answer))
+                log.warning("could not hand back job %s to queue %s: %s", active.job.id, queue, one_line(answer))
 
     def _renew(self) -> None:
         while True:

@@ -76,8 +76,10 @@ class RoundTrip:
             except EchoMQError as error:
                 self._answers.append(error)
             except Exception as error:  # noqa: BLE001  (the other calls are still sent)
-                log.error("%s %s cannot be sent: %s", call.verb, one_line(call.subject), error_line(error))
-                self._answers.append(UnexpectedReplyError(f"{call.verb} cannot be sent: {one_line(error)}", reply=""))
+                log.error("could not send the call %s %s: %s", call.verb, one_line(call.subject), error_line(error))
+                self._answers.append(
+                    UnexpectedReplyError(f"could not send the call {call.verb}: {one_line(error)}", reply="")
+                )
 
     def when_back(self, back: Callable[[], object]) -> None:
         """Call `back` once the outstanding replies have arrived, but never before this method returns."""
@@ -108,11 +110,11 @@ def _value(answer: asyncio.Future[Any] | EchoMQError) -> Any:
     if isinstance(answer, EchoMQError):
         return answer
     if answer.cancelled():
-        return DisconnectedError("the call was given up", sent=True)
+        return DisconnectedError("the call was cancelled before the server replied", sent=True)
     error = answer.exception()
     if error is None:
         return answer.result()
     if not isinstance(error, EchoMQError):
-        log.error("an answer cannot be read: %s", error_line(error))
-        return DisconnectedError(f"the answer cannot be read: {one_line(error)}", sent=True)
+        log.error("could not read a reply from the server: %s", error_line(error))
+        return DisconnectedError(f"could not read the server's reply: {one_line(error)}", sent=True)
     return error

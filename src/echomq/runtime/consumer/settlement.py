@@ -231,7 +231,12 @@ class Settler:
     def _give_up(self, active: ActiveJob, error: Exception) -> None:
         self.counts.refused += 1
         job_id = one_line(active.job.id)
-        log.error("job %s of %s cannot be settled, its lease will lapse: %s", job_id, self._queue, one_line(error))
+        log.error(
+            "could not record the outcome of job %s in queue %s, so its lease will expire: %s",
+            job_id,
+            self._queue,
+            one_line(error),
+        )
         self._active.discard(active)
 
     def answered(self, batch: Settlements, answers: Iterator[object]) -> EchoMQError | None:
@@ -273,7 +278,12 @@ class Settler:
                 if error.passes or refusal_of(error) in _WRONG_NODE:
                     raise
                 # The row is unreadable, so just resend the settlement: the script will reject such a row too.
-                log.warning("job %s of %s: cannot look at its row: %s", active.job.id, self._queue, one_line(error))
+                log.warning(
+                    "job %s in queue %s: could not check whether its outcome was recorded: %s",
+                    active.job.id,
+                    self._queue,
+                    one_line(error),
+                )
                 active.unanswered = False
         self.has_unanswered = False
 
@@ -354,7 +364,9 @@ class Settler:
         try:
             return min(delay_ms(self._retry_delay, failures), MAX_SPAN_MS)
         except BaseException:  # noqa: BLE001  (a user's function; its fault must not keep the job from being settled)
-            log.exception("queue %s: the retry policy failed; %d ms instead", self._queue, _FALLBACK_DELAY_MS)
+            log.exception(
+                "queue %s: the retry policy failed; using a delay of %d ms instead", self._queue, _FALLBACK_DELAY_MS
+            )
             return _FALLBACK_DELAY_MS
 
     def _completed(self, done: list[ActiveJob], answer: object) -> None:
@@ -475,19 +487,31 @@ class Settler:
         self.counts.refused += 1
         outcome_name = type(active.outcome).__name__.lower()
         if error is None and type(active.outcome) is Lapsed:
-            log.warning("job %s of %s: its process died after its lease was lost", active.job.id, self._queue)
+            log.warning("job %s in queue %s: its process died after its lease was lost", active.job.id, self._queue)
         elif error is None:
-            log.warning("job %s of %s: %s came late, its row is gone", active.job.id, self._queue, outcome_name)
+            log.warning(
+                "job %s in queue %s: the outcome '%s' came late, its row is gone (the job no longer exists, so the "
+                "outcome was dropped)",
+                active.job.id,
+                self._queue,
+                outcome_name,
+            )
         elif active.unanswered and not isinstance(error, StaleTokenError):
             log.info(
-                "job %s of %s: %s had been settled before: %s",
+                "job %s in queue %s: the outcome '%s' had already been recorded: %s",
                 active.job.id,
                 self._queue,
                 outcome_name,
                 one_line(error),
             )
         else:
-            log.warning("job %s of %s: %s came too late: %s", active.job.id, self._queue, outcome_name, one_line(error))
+            log.warning(
+                "job %s in queue %s: the outcome '%s' came too late, and was dropped: %s",
+                active.job.id,
+                self._queue,
+                outcome_name,
+                one_line(error),
+            )
         self._active.discard(active)
 
 

@@ -72,7 +72,7 @@ class Shutdown:
             running = self._running()
             if running or self._runner.threaded:
                 log.info(
-                    "queue %s: the grace period is over; %s handed back",
+                    "queue %s: the grace period is over; %s being handed back",
                     self._active_jobs.queue,
                     counted(len(self._runner.threaded.union(running)), "job is", "jobs are"),
                 )
@@ -91,7 +91,7 @@ class Shutdown:
             self._end_if_settled(under_way)
         if self.phase is ShutdownPhase.SIGN_OFF and now >= self.ends_at:
             log.warning(
-                "queue %s: %s could not be settled; %s will lapse",
+                "queue %s: could not record the outcome of %s; %s will expire",
                 self._active_jobs.queue,
                 counted(len(self._active_jobs.active), "job"),
                 "its lease" if len(self._active_jobs.active) == 1 else "their leases",

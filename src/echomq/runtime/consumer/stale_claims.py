@@ -29,7 +29,7 @@ _STILL_RUNNING: Final = Later(1_000, yield_time=True)
 
 def not_begun(active: ActiveJob) -> Later:
     """Log that a job's lease expired before it started, and return the outcome that hands the job back if possible."""
-    log.warning("job %s is not begun: its lease is over, and another worker may have it", active.job.id)
+    log.warning("not starting job %s: its lease expired, and another worker may have claimed it", active.job.id)
     return Later(0)
 
 
@@ -95,6 +95,8 @@ class ClaimCheck:
             new.outcome = _STILL_RUNNING
         else:
             old.job, old.lease_ends = new.job, new.lease_ends
-            log.info("job %s came back while it is running here; it goes on", old.job.id)
+            log.info(
+                "this worker claimed job %s again while still running it; the current run will continue", old.job.id
+            )
             return True
         return False

@@ -41,7 +41,7 @@ class StopNotice:
             try:
                 threading.Thread(target=self._run, name="echomq stop notice", daemon=True).start()
             except RuntimeError as error:
-                log.warning("the server cannot be told that this worker is stopping: %s", one_line(error))
+                log.warning("could not tell the server that this worker is stopping: %s", one_line(error))
 
     def close(self) -> None:
         self._closed.set()
@@ -54,7 +54,7 @@ class StopNotice:
             try:
                 self._write()
             except (EchoMQError, OSError) as error:
-                log.debug("the server is not yet told that this worker is stopping: %s", one_line(error))
+                log.debug("could not yet tell the server that this worker is stopping: %s", one_line(error))
             self._closed.wait(_REPEAT_S)
 
     def _write(self) -> None:

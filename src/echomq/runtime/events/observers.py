@@ -154,7 +154,8 @@ class Telemetry:
                 if not any(faulty is observer for faulty in self._faulty):
                     self._faulty.append(observer)
                     log.error(
-                        "observer %s raised at %s; it stays registered, and further errors are not logged: %s",
+                        "the observer %s raised an exception on %s; it stays registered, but its further errors will "
+                        "not be logged: %s",
                         one_line(observer),
                         one_line(step),
                         error_line(error),

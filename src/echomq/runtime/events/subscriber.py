@@ -170,4 +170,4 @@ def events(conn: AsyncConnector | Connector, queue: str) -> AsyncEvents | Events
         return AsyncEvents(conn.subscribe(channel))
     if isinstance(conn, Connector):
         return Events(conn.subscribe(channel))
-    raise InvalidInputError(f"events need a connector, async or blocking, not {type(conn).__name__}")
+    raise InvalidInputError(f"events() needs a Connector or an AsyncConnector, not {type(conn).__name__}")

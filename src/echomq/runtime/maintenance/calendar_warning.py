@@ -33,7 +33,8 @@ class CalendarWarning:
         if name not in self._warned and len(self._warned) < _MAX_WARNINGS_PER_DAY:
             self._warned.add(name)
             log.warning(
-                "queue %s: the calendar of schedule %r was read until %s, and later days off are not left out: %s",
+                "queue %s: the calendar of schedule %r was read only up to %s, so later days off will not be skipped: "
+                "%s",
                 self._queue,
                 one_line(name),
                 last_day,

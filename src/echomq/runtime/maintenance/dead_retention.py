@@ -54,5 +54,5 @@ class Retention:
                     break
         self._after = after
         if total:
-            log.info("queue %s: %s purged, as its retention says", self._queue, counted(total, "dead job"))
+            log.info("queue %s: deleted %s past the retention limit", self._queue, counted(total, "dead job"))
         return total

@@ -44,10 +44,15 @@ class ParentNotices(Delivery):
         if notice.entry not in self._logged and len(self._logged) < _MAX_LOGGED:
             self._logged.add(notice.entry)
             why = one_line(error)
-            log.error("queue %s: a notice stays in the outbox, its parent's server refuses it: %s", self._queue, why)
+            log.error(
+                "queue %s: could not report a child job's outcome to its parent, and will try again; the server "
+                "refused the call: %s",
+                self._queue,
+                why,
+            )
 
     def _on_malformed(self, error: InvalidInputError) -> None:
-        log.error("queue %s: set aside, %s", self._queue, one_line(error))
+        log.error("queue %s: set aside an unreadable report of a child job's outcome: %s", self._queue, one_line(error))
 
 
 Outbox = ParentNotices  # alias for the former name

@@ -53,5 +53,5 @@ async def _callback_for(
             return make_callback(replace(owed, payload=await conn.run(callbacks.dead_payload(queue, owed))))
         return callback
     except InvalidInputError as error:
-        log.error("queue %s: a callback is dropped, %s", queue, one_line(error))
+        log.error("queue %s: dropped a dead job's callback: %s", queue, one_line(error))
         return None

@@ -151,7 +151,8 @@ class ParentDeaths:
 
     def _log_unreadable(self, lookup: _Lookup, error: Exception) -> None:
         log.warning(
-            "job %s of %s: cannot report whether a parent died with it, because its row is unreadable: %s",
+            "job %s in queue %s: could not report whether a parent job died with it, because the job's stored data is "
+            "unreadable: %s",
             lookup.job,
             lookup.queue,
             error_line(error),

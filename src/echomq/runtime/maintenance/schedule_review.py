@@ -61,7 +61,8 @@ class ScheduleReview:
             self.is_due, self._cursor, self._watch_until = True, None, 0.0
             if has_schedules:
                 log.warning(
-                    "queue %s: the server's clock went back by %.0f s; schedules do not repeat the slots that have run",
+                    "queue %s: the server's clock went back by %.0f s; schedules will not repeat the runs that they "
+                    "have already created",
                     self._queue,
                     (before_ms - self._clock_ms) / 1_000,
                 )
@@ -88,7 +89,7 @@ class ScheduleReview:
             self._cursor, self.is_due = found.cursor, found.cursor is not None
         if self._moved and not self.is_due:
             log.warning(
-                "queue %s: moved the next run of %s, as time-zone data or the server's clock have changed",
+                "queue %s: moved the next run of %s, because the time-zone data or the server's clock changed",
                 self._queue,
                 counted(self._moved, "schedule"),
             )

@@ -42,7 +42,7 @@ class PoolMember(WakeSource):
 
     def __init__(self, pool: Metronome, dial: ConnectionFactory, queue: str) -> None:
         if pool.queue != queue:
-            raise InvalidInputError(f"the metronome beats for queue {pool.queue!r}, not for {queue!r}")
+            raise InvalidInputError(f"this Metronome belongs to queue {pool.queue!r}, not to {queue!r}")
         super().__init__(queue)
         self._pool = pool
         self._connections = dial

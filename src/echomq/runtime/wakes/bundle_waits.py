@@ -129,7 +129,11 @@ class JointWait(BundleWait):
                 was_refused, self._is_refused = self._is_refused, isinstance(error, ServerError)
                 if self._is_refused and not was_refused:
                     queues = counted(len(lists), "queue is", "queues are")
-                    log.info("%s polled, since one wait for all fails: %s", queues, one_line(error))
+                    log.info(
+                        "%s being polled instead, because the server refused a blocking wait for new jobs: %s",
+                        queues,
+                        one_line(error),
+                    )
                 self._blocked = frozenset()
                 self._must_poll.set()
                 await asyncio.sleep(BLOCK_S if self._is_refused else _RETRY_S)  # polling covers this pause

@@ -76,7 +76,12 @@ async def subscribe_to_events(
 
 def _log_no_events(name: str, error: EchoMQError) -> None:
     # Events are best effort anyway; the lease keeper also picks up cancel requests.
-    log.warning("%s: the server sends no events (%s); a cancel takes up to half a lease", name, one_line(error))
+    log.warning(
+        "%s: could not subscribe to the server's events (%s); cancelling a running job will take up to half a lease "
+        "period",
+        name,
+        one_line(error),
+    )
 
 
 async def cancel_all(tasks: list[asyncio.Task[None]]) -> None:
@@ -151,7 +156,11 @@ class WakeListener:
                 failures += 1
                 if failures == 1:
                     # A wake may have been lost with the connection, so act as if one had arrived.
-                    log.info("%s: the parked connection was lost (%s); listening again", self._queue, one_line(error))
+                    log.info(
+                        "%s: lost the connection that waits for new jobs (%s); reconnecting",
+                        self._queue,
+                        one_line(error),
+                    )
                     self._on_wake()
                 else:
                     pause = pause_after(f"{self._queue}:park", error, failures - 1, self._backoff)

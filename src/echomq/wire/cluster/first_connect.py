@@ -28,7 +28,9 @@ def open_cluster(target: Target, options: ConnectorOptions, ask_once: AskOnce) -
     if known is None:
         _check_fence(slots, options, _MAX_MOVES)
         if (options.wire or target.wire) == 6:
-            _log.warning("%s is a cluster, which gets scripts and no native commands: leave out wire=6", target.address)
+            _log.warning(
+                "%s is a cluster, where EchoMQ uses scripts instead of native commands: remove wire=6", target.address
+            )
     return KNOWN.setdefault(key, slots)
 
 

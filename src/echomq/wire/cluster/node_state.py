@@ -51,9 +51,14 @@ class NodeState(Reachability):
         """Record the failure, and add advice to the error if the node's address may be the reason."""
         super().record_failed_connect(error, began, options)
         if self.never_reached and not isinstance(error, NotReadyError) and error.__cause__ is not None:
-            advice = "if clients cannot reach the node by it, set cluster-announce-ip and cluster-announce-port there"
+            advice = (
+                "if clients cannot reach the node at it, set cluster-announce-ip and cluster-announce-port on that node"
+            )
             if options.tls or self.target.tls:
-                advice += "; for TLS also tls-cluster yes, and cluster-announce-hostname to a name in its certificate"
+                advice += (
+                    "; for TLS, also set tls-cluster to yes, and cluster-announce-hostname to a name in the node's "
+                    "certificate"
+                )
             error.args = (f"{str(error).rstrip('.')}. The cluster announces this address: {advice}",)
 
     def connect_s(self, options: ConnectorOptions) -> float:

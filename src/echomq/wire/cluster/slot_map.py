@@ -139,7 +139,7 @@ class SlotMap:
         try:
             self.refresh()
         except EchoMQError as error:
-            _log.debug("no node of the cluster gives its slot map: %s", error)
+            _log.debug("could not get the slot map from any node of the cluster: %s", error)
         finally:
             self._refreshing.release()
 
@@ -166,7 +166,7 @@ class SlotMap:
         finally:
             self.refreshed_at = began
         answered = next((error for error in errors if isinstance(error, NotReadyError | ServerRefusedError)), None)
-        raise answered or ConnectError(f"no node of the cluster answers: {'; '.join(map(str, errors[:3]))}")
+        raise answered or ConnectError(f"no node of the cluster answered: {'; '.join(map(str, errors[:3]))}")
 
     def _ask(self, node: NodeState) -> None:
         target = node.target
@@ -190,9 +190,9 @@ class SlotMap:
         served = sum(len(slot_range.slots) for slot_range in ranges)
         if not served or (served < SLOTS and not self._members):
             raise (NotReadyError if served or self._members else ServerRefusedError)(
-                f"{node.target.address} belongs to a cluster that serves {served} of {SLOTS} slots: give every slot a "
-                "primary (valkey-cli --cluster create, or on a single node CLUSTER ADDSLOTSRANGE 0 16383), or start "
-                "the server with cluster-enabled no"
+                f"{node.target.address} belongs to a cluster that serves only {served} of {SLOTS} slots: assign every "
+                "slot to a primary (valkey-cli --cluster create, or on a single node CLUSTER ADDSLOTSRANGE 0 16383), "
+                "or start the server with cluster-enabled no"
             )
         first, *others = {slot_range.primary.id for slot_range in ranges}
         # If the cluster has only one primary, keep reaching it at the URL's address, which may be a Unix socket or a

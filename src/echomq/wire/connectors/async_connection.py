@@ -91,16 +91,16 @@ class AsyncConnection(asyncio.Protocol):
             if self._transport is not None:
                 state += tls_advice(self.target, options.tls)
             elif options.tls or self.target.tls:
-                state = "(does it speak TLS?)"
-            raise ConnectError(f"cannot connect to {address}: not within {timeout:g} s {state}") from error
+                state = "(does the server use TLS?)"
+            raise ConnectError(f"cannot connect to {address}: timed out after {timeout:g} s {state}") from error
         except OSError as error:
             raise ConnectError(f"cannot connect to {address}: {error.strerror or error}") from error
         except DisconnectedError as error:
             # Mention maxclients in the error. A server at its client limit closes the connection at once, and its own
             # error message may never reach us.
             raise ConnectError(
-                f"cannot connect to {address}: it closed the connection ({self.ended}); it may be at its maxclients"
-                f"{tls_advice(self.target, options.tls)}"
+                f"cannot connect to {address}: the connection was closed ({self.ended}); the server may have reached "
+                f"its maxclients limit{tls_advice(self.target, options.tls)}"
             ) from error
 
     async def _open(self, tls: ssl.SSLContext | None, timeout_s: float) -> None:

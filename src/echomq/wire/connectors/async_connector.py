@@ -257,8 +257,10 @@ class AsyncConnector:
         if reconnector is None or loop is not self._loop:
             if reconnector is not None and self._loop is not None:
                 if self._loop.is_running():
-                    raise WireError("this connector serves another event loop, which is running: one a loop")
-                reconnector.fail_all("its event loop ended")
+                    raise WireError(
+                        "this connector is in use by another running event loop: create one connector for each loop"
+                    )
+                reconnector.fail_all("the connector's event loop has stopped")
             self._loop = loop
             self._lease_task = self._leased = None
             reconnector = self._reconnector = Reconnector(

@@ -127,8 +127,9 @@ class Reconnector:
             waiting += len(connection.pipeline.sent) + len(connection.pipeline.to_resend)
         if waiting >= self._max_pending:
             raise OverloadedError(
-                f"{call.verb} {call.subject}: {counted(waiting, 'call already waits', 'calls already wait')} for "
-                f"{self._address}, max_pending is {self._max_pending}; the call was not sent"
+                f"{call.verb} {call.subject}: too many calls are waiting for {self._address} "
+                f"({counted(waiting, 'call already waits', 'calls already wait')}, and max_pending is "
+                f"{self._max_pending}); the call was not sent"
             )
         if not self._scheduled:
             self._now = loop.time()
@@ -224,7 +225,7 @@ class Reconnector:
                     self._set_timer(now + min(1.0, max(_RECHECK_S, now - late.deadline)))
                     return
                 self._reachability.record_failure(time.monotonic() - (late.timeout or 0))
-                connection.drop(f"{late.call.verb} had no answer within {late.timeout:g} s: the server may be frozen")
+                connection.drop(f"{late.call.verb} got no answer within {late.timeout:g} s: the server may be frozen")
         elif self._lookup_began is not None and now < self._lookup_began + host_addresses.LOOKUP_S:
             for entry in self._without_own_timeout():
                 entry.deadline = max(entry.deadline, now + self._reachability.connect_s(self._options))
@@ -285,7 +286,7 @@ class Reconnector:
         elif (answer := self.connection.pipeline.turned_away.get(entry)) is not None:
             fail(entry, refusal(entry.call, answer))
         else:
-            fail(entry, DisconnectedError(f"{what}: not sent, {self._address} takes no more data", sent=False))
+            fail(entry, DisconnectedError(f"{what}: not sent, {self._address} is not accepting more data", sent=False))
 
     def _no_connection(self, entry: AsyncCall) -> EchoMQError:
         what, cause = f"{entry.call.verb} {entry.call.subject}".strip(), self._last_error
@@ -317,7 +318,7 @@ class Reconnector:
         pause = pipeline.outage.pause_s()
         resume_at = self._loop.time() + pause
         if reason:
-            _log.info("leaving %s, which says: %s", self._address, reason)
+            _log.info("disconnecting from %s, which replied: %s", self._address, reason)
             self._primary_only, self._connect_at = True, resume_at
             connection.drop(reason)
             return
@@ -385,7 +386,7 @@ class Reconnector:
                 self._connect_failed(error, began)
                 if once:
                     return error
-                _log.debug("connect %d in a row failed: %s", self._failures, error)
+                _log.debug("connection attempt %d failed: %s", self._failures, error)
             else:
                 if connection is not None:
                     self._use(connection)
@@ -426,7 +427,7 @@ class Reconnector:
             )
             await connection.connect(steps, options)
         except ClusterFoundError:
-            connection.drop("it is a node of a cluster")
+            connection.drop("the server is a cluster node")
             await self._hand_over(target)
             return None
         except BaseException:
@@ -469,7 +470,7 @@ class Reconnector:
         try:
             yield
         finally:
-            self.fail_all("its event loop ended")
+            self.fail_all("the connector's event loop has stopped")
 
     def _use(self, connection: AsyncConnection) -> None:
         self.connection = connection

@@ -47,7 +47,7 @@ class _NodeReconnector(Reconnector):
 
     def add(self, entry: _Routed) -> None:
         if self.closed:
-            fail(entry, DisconnectedError("not sent: its event loop ended", sent=False))
+            fail(entry, DisconnectedError("not sent: the connector's event loop has stopped", sent=False))
             return
         if not self._scheduled:
             self._scheduled, self._now = True, self._loop.time()
@@ -122,8 +122,9 @@ class AsyncRouter:
         connection, held = self._connection_for(entry.slot), self._held.get(entry.slot)
         if (waiting := connection.count() + len(held or ())) >= self._options.max_pending:
             raise OverloadedError(
-                f"{call.verb} {call.subject}: {counted(waiting, 'call already waits', 'calls already wait')} for "
-                f"{connection.node.target.address}, max_pending is {self._options.max_pending}; the call was not sent"
+                f"{call.verb} {call.subject}: too many calls are waiting for {connection.node.target.address} "
+                f"({counted(waiting, 'call already waits', 'calls already wait')}, and max_pending is "
+                f"{self._options.max_pending}); the call was not sent"
             )
         self._enter(entry)
         return future

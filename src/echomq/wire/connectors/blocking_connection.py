@@ -78,8 +78,8 @@ class BlockingConnection:
         except ssl.SSLCertVerificationError as error:
             raise not_trusted(target, error) from error
         except TimeoutError as error:
-            hint = " (does it speak TLS?)" if options.tls or target.tls else ""
-            raise ConnectError(f"cannot connect to {address}: not within {timeout:g} s{hint}") from error
+            hint = " (does the server use TLS?)" if options.tls or target.tls else ""
+            raise ConnectError(f"cannot connect to {address}: timed out after {timeout:g} s{hint}") from error
         except OSError as error:
             raise ConnectError(f"cannot connect to {address}: {error.strerror or error}") from error
         try:
@@ -94,7 +94,9 @@ class BlockingConnection:
         except TimeoutError as error:
             self.close()
             advice = tls_advice(target, options.tls)
-            raise ConnectError(f"cannot connect to {address}: not within {timeout:g} s (no answer){advice}") from error
+            raise ConnectError(
+                f"cannot connect to {address}: timed out after {timeout:g} s (no answer){advice}"
+            ) from error
         except OSError as error:
             self.close()
             advice = tls_advice(target, options.tls)
@@ -229,7 +231,7 @@ class BlockingConnection:
                 self._sock.sendall(pack(self.pipeline.keepalive))
                 return
         self.close()
-        raise ConnectionError("no answer to a ping")
+        raise ConnectionError("the server did not answer a ping")
 
     def alive(self) -> bool:
         """Return whether an idle connection can still be used."""
@@ -334,4 +336,6 @@ def ask_once(
         try:
             return connection.ask(calls, options.connect_s)
         except (OSError, TurnedAwayError) as error:
-            raise NotReadyError(f"cannot connect to {target.address}: it is not ready, or has just gone") from error
+            raise NotReadyError(
+                f"cannot connect to {target.address}: the server is not ready, or has just gone down"
+            ) from error

@@ -98,7 +98,7 @@ class Subscription:
             answers = connection.ask([raw("SUBSCRIBE", name) for name in self._channels.names()], self._timeout)
         except (TimeoutError, TurnedAwayError) as error:
             connection.close()
-            raise ConnectError(f"{connection.target.address} does not answer SUBSCRIBE") from error
+            raise ConnectError(f"{connection.target.address} did not answer SUBSCRIBE") from error
         for answer in answers:
             if isinstance(answer, EchoMQError):
                 connection.close()

@@ -7,9 +7,9 @@ from echomq.protocol.errors import EmbeddedServerError
 
 if not system.HAS_UNIX_SOCKETS:
     raise EmbeddedServerError(
-        "embedded server: there is none for Windows, so `echomq demo` and `echomq server` need WSL. For all else, "
-        "start a server in WSL or Docker (docker run -p 127.0.0.1:6379:6379 valkey/valkey), and set ECHOMQ_URL to "
-        "valkey://127.0.0.1:6379. For tests, set ECHOMQ_TEST_URL to it, or write mq.testing(url)"
+        "embedded server: not available on Windows, so `echomq demo` and `echomq server` need WSL. For everything "
+        "else, start a server in WSL or Docker (docker run -p 127.0.0.1:6379:6379 valkey/valkey), and set ECHOMQ_URL "
+        "to valkey://127.0.0.1:6379. For tests, set ECHOMQ_TEST_URL to that URL, or use mq.testing(url)"
     )
 
 from echomq.wire.embedded.folder import find_home

@@ -66,7 +66,7 @@ def blames_module(failure: Failure) -> bool:
 
 def without_module(binary: str, module: Path, failure: Failure) -> str:
     why = " ".join(str(failure).split())
-    return f"{binary} does not take the native module {module} and runs without it, by scripts: {why}"
+    return f"{binary} could not load the native module {module}, so EchoMQ will use scripts instead: {why}"
 
 
 def progress(folder: Folder) -> str:
@@ -81,7 +81,7 @@ def progress(folder: Folder) -> str:
 def start_timed_out(folder: Folder, found: probe.ServerAnswer, *, ours: bool) -> str:
     """Explain a start timeout in a folder that has a supervisor. `ours` means that we started that supervisor."""
     if found is probe.ServerAnswer.SILENT:
-        return f"embedded server: {folder.socket} takes connections and does not answer; see {folder.server_log}"
+        return f"embedded server: {folder.socket} accepts connections but does not answer; see {folder.server_log}"
     return f"embedded server: {_why_absent(folder, ours=ours)}. See {folder.supervisor_log}"
 
 
@@ -92,17 +92,17 @@ def _why_absent(folder: Folder, *, ours: bool) -> str:
     name = f"supervisor {pid}" if pid else "a supervisor"
     if ours or (host == here and pid and _is_alive(pid)):
         return (
-            f"{name} is here and its server does not listen on {folder.socket} yet, so this machine may be very busy;"
-            f" it goes on, try again in a moment"
+            f"{name} is running, but its server is not listening on {folder.socket} yet, so this machine may be very "
+            "busy; the server is still starting, so try again in a moment"
         )
     if host and host != here:
         return (
-            f"{folder.start_lock} is held, its {name} runs on {host!r} and this is {here!r}: a folder serves one"
-            f" machine or container; name another one here, or share a server by its URL"
+            f"{folder.start_lock} is locked by {name} on host {host!r}, but this host is {here!r}: only one machine "
+            "or container can use a folder; choose another folder here, or share a server by its URL"
         )
     return (
-        f"{folder.start_lock} is held ({name}), yet nobody answers on {folder.socket}; does another machine or"
-        f" container use this folder over a shared disk?"
+        f"{folder.start_lock} is locked by {name}, but no server answers on {folder.socket}; is another machine or "
+        "container using this folder on a shared disk?"
     )
 
 

@@ -80,16 +80,18 @@ def find_home(explicit: str | os.PathLike[str] | None = None) -> Path:
     """
     named = os.fspath(explicit) if explicit is not None else os.environ.get(HOME_VARIABLE, "")
     if not isinstance(named, str):
-        raise EmbeddedServerError(f"embedded server: the folder must be text or a Path, not bytes: {named!r:.200}")
+        raise EmbeddedServerError(f"embedded server: the folder must be a string or a Path, not bytes: {named!r:.200}")
     if "\0" in named:
-        raise EmbeddedServerError(f"embedded server: the folder {named!r} holds a NUL character; name another one")
+        raise EmbeddedServerError(
+            f"embedded server: the folder name {named!r} contains a NUL character; choose another name"
+        )
     try:
         if named:
             return expand_tilde(named, "the folder").absolute()
         here = Path.cwd()
     except FileNotFoundError:
         raise EmbeddedServerError(
-            f"embedded server: the working directory is gone; change to another one or set {HOME_VARIABLE}"
+            f"embedded server: the working directory no longer exists; change to another one or set {HOME_VARIABLE}"
         ) from None
     nearest = None
     for directory in (here, *here.parents):
@@ -127,7 +129,8 @@ def expand_tilde(named: str, what: str) -> Path:
     except RuntimeError:
         user = named.partition("/")[0]
         raise EmbeddedServerError(
-            f"embedded server: {what} is {named}, and {user} has no home directory here; write the whole path"
+            f"embedded server: {what} is {named}, but {user} has no home directory on this machine; use an absolute "
+            "path"
         ) from None
 
 
@@ -145,7 +148,7 @@ def locate(home: Path) -> Folder:
     try:
         real = home.resolve()
     except (OSError, RuntimeError, ValueError) as error:
-        why = "its links lead round in a circle" if isinstance(error, RuntimeError) else error
+        why = "its symbolic links form a loop" if isinstance(error, RuntimeError) else error
         raise EmbeddedServerError(
             f"embedded server: cannot use the folder {str(home)!r}: {why}; set {HOME_VARIABLE} to another one"
         ) from None
@@ -176,15 +179,15 @@ def unusable(home: Path, error: OSError) -> EmbeddedServerError:
     """Convert a file system error into an `EmbeddedServerError` with advice."""
     where = error.filename if error.filename is not None else home
     if error.errno in (errno.ENOLCK, errno.ENOTSUP):
-        advice = "its file system has no file locks; use a folder on a local disk"
+        advice = "its file system does not support file locks; use a folder on a local disk"
     elif error.errno in (errno.ENOTDIR, errno.EEXIST):
-        advice = "a file stands where a folder is needed; move it away"
+        advice = "that path is a file, not a folder; move the file away"
     elif error.errno in (errno.EMFILE, errno.ENFILE):
         advice = "close some files, or raise the limit (ulimit -n)"
     elif error.errno in (errno.ENOSPC, errno.EDQUOT):
-        advice = "free some space"
+        advice = "free some disk space"
     else:
-        advice = "it must be a folder that this user may write"
+        advice = "make the folder writable for this user"
     return EmbeddedServerError(
         f"embedded server: cannot use the folder {home}: {error.strerror}: {where}; {advice}, or set {HOME_VARIABLE}"
     )
@@ -204,15 +207,15 @@ def _make_private(path: Path) -> None:
         raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), str(path))
     if found.st_uid != os.geteuid():
         raise EmbeddedServerError(
-            f"embedded server: the folder {path} belongs to user {found.st_uid}, and this process is user"
-            f" {os.geteuid()}; run as its owner, or set {HOME_VARIABLE} to a folder of your own"
+            f"embedded server: the folder {path} belongs to user {found.st_uid}, but this process runs as user "
+            f"{os.geteuid()}; run it as the folder's owner, or set {HOME_VARIABLE} to a folder of your own"
         )
     if found.st_mode & 0o077 and path.name == FOLDER_NAME:
         path.chmod(0o700)
     elif found.st_mode & 0o022:
         raise EmbeddedServerError(
-            f"embedded server: others may write to the folder {path} (mode {stat.S_IMODE(found.st_mode):o});"
-            f" run `chmod go-w {path}`, or set {HOME_VARIABLE} to another folder"
+            f"embedded server: other users can write to the folder {path} (mode {stat.S_IMODE(found.st_mode):o}); run "
+            f"`chmod go-w {path}`, or set {HOME_VARIABLE} to another folder"
         )
     if not os.access(path, os.R_OK | os.W_OK | os.X_OK):
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
@@ -227,15 +230,15 @@ def _make_socket_directory(folder: Folder) -> None:
         pass
     except OSError as error:
         raise EmbeddedServerError(
-            f"embedded server: the path of {folder.home} is too long for a socket ({SOCKET_LIMIT} bytes), and"
-            f" {directory} cannot be made: {error.strerror};"
-            f" set {HOME_VARIABLE} to a folder with a shorter path"
+            f"embedded server: the path of {folder.home} is too long for a socket (the limit is {SOCKET_LIMIT} "
+            f"bytes), and the fallback directory {directory} could not be created: {error.strerror}; set "
+            f"{HOME_VARIABLE} to a folder with a shorter path"
         ) from None
     found = directory.lstat()
     private = stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid() and not found.st_mode & 0o077
     if not private:
         raise EmbeddedServerError(
-            f"embedded server: the path of {folder.home} is too long for a socket ({SOCKET_LIMIT} bytes), and"
-            f" {directory} is not a directory of this user's alone (mode 700);"
-            f" set {HOME_VARIABLE} to a folder with a shorter path"
+            f"embedded server: the path of {folder.home} is too long for a socket (the limit is {SOCKET_LIMIT} "
+            f"bytes), and the fallback {directory} is not a directory private to this user (mode 700); set "
+            f"{HOME_VARIABLE} to a folder with a shorter path"
         )

@@ -66,13 +66,14 @@ def serve(
     if start_fd is None:
         pid = server_supervisor.read_pid(str(folder.supervisor_pid))
         raise EmbeddedServerError(
-            f"embedded server: {folder.home} has a running server (supervisor pid {pid or 'unknown'}, socket"
-            f" {folder.socket}); use that one, or stop it first: it goes by itself soon after its last user"
+            f"embedded server: {folder.home} already has a running server (supervisor pid {pid or 'unknown'}, socket "
+            f"{folder.socket}); use that one, or stop it first (it exits by itself soon after its last client "
+            "disconnects)"
         )
     try:
         binary = find_binary()
         say(f"server in {folder.home}")
-        say(f"connect to {_url(folder.socket)}, or to nothing at all with ECHOMQ_HOME={folder.home}")
+        say(f"connect to {_url(folder.socket)}, or set ECHOMQ_HOME={folder.home} and use no URL")
         module = find_module()
         supervisor = partial(
             server_supervisor.ServerSupervisor,

@@ -57,8 +57,8 @@ def hold(folder: Folder, holder: object, *, deadline: float) -> None:
                 return
         if time.monotonic() > deadline:
             raise EmbeddedServerError(
-                f"embedded server: {folder.users_lock} stayed locked: the server that had the folder before"
-                f" does not stop; see {folder.supervisor_log}"
+                f"embedded server: {folder.users_lock} is still locked, because the folder's previous server has not "
+                f"stopped; see {folder.supervisor_log}"
             )
         time.sleep(pause)  # flock has no timeout
         pause = min(pause * 2, 0.02)

@@ -83,7 +83,7 @@ class Failure:
     @staticmethod
     def decode(report: bytes) -> Failure:
         if not report:
-            return Failure("its supervisor ended without a word", is_fatal=False)
+            return Failure("its supervisor exited without reporting a reason", is_fatal=False)
         is_fatal, code, rest = report.decode("utf-8", "replace").split("\0", 2)
         reason, _, log = rest.partition("\0")
         return Failure(reason, is_fatal=is_fatal == "1", code=int(code), log=log)
@@ -397,11 +397,11 @@ class ServerSupervisor:
         if self._reap():
             return
         if self._stop_requested:
-            self._stop("told to stop")
+            self._stop("received a stop request")
         elif not same_file(self._start_fd, self._path(START_LOCK)):
             self._stop("the folder was removed or replaced")
         elif not self._check_socket():
-            self._stop("the socket was removed, nobody can reach the server")
+            self._stop("the socket was removed, so no client can reach the server")
         else:
             rotate_log(self._path(SERVER_LOG))
             if self._idle_s is not None:
@@ -426,7 +426,7 @@ class ServerSupervisor:
             self._free_since = now
         if now - self._free_since >= idle_s:
             # Keep holding the users' lock, so that no new user arrives during the shutdown.
-            self._stop(f"nobody has used the server for {idle_s:g} s")
+            self._stop(f"no client has used the server for {idle_s:g} s")
         else:
             fcntl.flock(self._users_fd, fcntl.LOCK_UN)
 
@@ -445,7 +445,7 @@ class ServerSupervisor:
         deadline = time.monotonic() + _STOP_S
         while not self._reap():
             if time.monotonic() > deadline:
-                self._log("it does not stop; killing it")
+                self._log("the server did not stop in time; killing it")
                 os.kill(self._server_pid, signal.SIGKILL)
                 deadline += _STOP_S
             time.sleep(0.005)  # waitpid has no timeout
@@ -458,9 +458,9 @@ class ServerSupervisor:
                 os.unlink(self._path(name))
         if self._stop_requested or code == 0:
             self._log("the server has stopped")
-            self._report(Failure("it was stopped", is_fatal=False).encode())
+            self._report(Failure("the server was stopped", is_fatal=False).encode())
             return None
-        manner = f"was killed by signal {-code}" if code < 0 else f"ended with exit status {code}"
+        manner = f"was killed by signal {-code}" if code < 0 else f"exited with status {code}"
         log = log_tail(self._path(SERVER_LOG), self._log_offset)
         failure = Failure(f"the server {manner}", is_fatal=code > 0, code=code, log=log)
         self._log(str(failure))

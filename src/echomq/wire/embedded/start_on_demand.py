@@ -75,7 +75,7 @@ def idle_s() -> float:
     except ValueError:
         seconds = -1.0
     if not 0 < seconds < 1e9:
-        raise EmbeddedServerError(f"{IDLE_VARIABLE}={text!r}: it must be a number of seconds above 0")
+        raise EmbeddedServerError(f"{IDLE_VARIABLE} must be a number of seconds above 0, not {text!r}")
     return seconds
 
 
@@ -119,7 +119,9 @@ class _Startup:
         self._failures = 0
         self._module = find_module()
         if self._module is None:
-            logger.debug("embedded server: the native module was not built here; the server runs without it")
+            logger.debug(
+                "embedded server: the native module was not built for this installation; the server will run without it"
+            )
 
     @property
     def ours(self) -> bool:
@@ -244,8 +246,8 @@ def _python() -> str:
         if path.name.lower().startswith(("python", "pypy")) and os.access(path, os.X_OK):
             return str(path)
     raise EmbeddedServerError(
-        f"embedded server: no Python program was found to run its supervisor (sys.executable is"
-        f" {sys.executable!r}); run `echomq server` on this folder, or give EchoMQ the URL of a server"
+        f"embedded server: found no Python executable to run its supervisor (sys.executable is {sys.executable!r}); "
+        "run `echomq server` for this folder, or configure a server URL"
     )
 
 
@@ -260,4 +262,4 @@ def _make_durable(folder: Folder) -> None:
     except OSError as error:
         answer = error
     if answer != b"OK":
-        raise EmbeddedServerError(f"embedded server: {folder.socket} did not take appendfsync=always: {answer!s}")
+        raise EmbeddedServerError(f"embedded server: could not set appendfsync=always on {folder.socket}: {answer!s}")
