@@ -1,6 +1,7 @@
 /* The part of the servers' module interface that EchoMQ uses, on Redis 7.0 and later and Valkey 8 and later.
  *
- * servers answer to the `RedisModule_*` names. A pointer in OPTIONAL stays NULL where the server is too old for it.
+ * It is declared here, so that the module builds without a server's headers. Both servers export the functions under
+ * the `RedisModule_*` names. A pointer in MODULE_OPTIONAL stays NULL where the server is too old for it.
  */
 #ifndef ECHOMQ_MODULE_H
 #define ECHOMQ_MODULE_H

@@ -144,7 +144,7 @@ def test_the_audit_finds_children_on_other_primaries(cluster: ClusterServers, ru
     with connect(cluster.url) as conn:
         conn.run(flows.add(flows.Node(home, mint(), b"", tuple(flows.Node(queue, mint(), b"") for queue in others))))
     cluster.primary_of(others[0]).execute("FLUSHALL")
-    assert "waits for 2 children, and 1 of them exist" in run_cli("audit", home, "--url", cluster.url).out
+    assert "waiting for 2 children, but only 1 of them exist" in run_cli("audit", home, "--url", cluster.url).out
 
 
 def test_testing_mode_on_a_cluster_sees_all_queues_and_leaves_no_keys(cluster: ClusterServers) -> None:

@@ -29,7 +29,7 @@ def alone(run_cli: Any, monkeypatch: pytest.MonkeyPatch) -> Any:
 def test_unknown_wire_version_exits_2_without_connecting(command: tuple[str, ...], alone: Any) -> None:
     result = alone(*command, "--wire", "7")
     assert (result.code, result.out) == (2, "")
-    assert result.err.startswith("echomq: --wire 7: 4 (scripts), 6 (native commands) or auto is allowed")
+    assert result.err.startswith("echomq: --wire 7: the value must be 4 (scripts), 6 (native commands) or auto")
 
 
 @pytest.mark.parametrize(

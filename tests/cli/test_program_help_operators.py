@@ -45,7 +45,7 @@ def test_wire_option_accepts_4_6_or_auto_and_6_needs_the_module(
         assert result.code == code, result.err
     assert result.err.startswith(f"echomq: {bare.socket_path} has no native commands")
     assert run_cli("queues", "--wire", "five").err == (
-        "echomq: --wire five: 4 (scripts), 6 (native commands) or auto is allowed\n"
+        "echomq: --wire five: the value must be 4 (scripts), 6 (native commands) or auto\n"
     )
 
 

@@ -220,6 +220,15 @@ def test_echomq_worker_command_accepts_worker_and_django_flags(mq: EchoMQ) -> No
 
 
 @pytest.mark.slow
+def test_worker_says_to_list_the_module_of_an_unknown_task_in_the_backend_options(mq: EchoMQ) -> None:
+    mq.remote("project.tasks.beside_settings").enqueue()
+    done = manage("echomq_worker", "--burst")
+    known = r"unknown job 'project.tasks.beside_settings'; this worker knows: \d+ job names, including '.*'"
+    advice = "if its module is missing, name it in `imports` in the backend's OPTIONS in the TASKS setting"
+    assert re.search(f"{known}; {advice}", done.stderr), done.stderr
+
+
+@pytest.mark.slow
 def test_debug_setting_does_not_duplicate_log_lines(mq: EchoMQ) -> None:
     mq.remote("shop.tasks.warns").enqueue()
     done = manage("echomq_worker", "--burst", DEBUG="1")

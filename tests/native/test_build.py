@@ -188,5 +188,5 @@ def test_module_path_raises_with_advice_when_the_module_is_missing(
 ) -> None:
     monkeypatch.setattr(module_file, "_FILE", tmp_path / "echomq.so")
     assert module_file.find_module() is None
-    with pytest.raises(module_file.ModuleMissingError, match=r"echomq\.so is not there.*C compiler.*wire 4"):
+    with pytest.raises(module_file.ModuleMissingError, match=r"echomq\.so is missing.*C compiler.*wire 4"):
         module_file.module_path()

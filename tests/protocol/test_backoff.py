@@ -86,7 +86,7 @@ def test_cap_in_a_callable_still_applies_when_its_formula_overflows(attempts: in
 
 @pytest.mark.parametrize("result", [-1, -math.inf, math.nan, timedelta(seconds=-1), True, None, "5"])
 def test_invalid_callable_result_raises_invalid_input_error(result) -> None:
-    with pytest.raises(InvalidInputError, match=r"delay that .* gave for attempts=4"):
+    with pytest.raises(InvalidInputError, match=r"backoff function .* returned .* for attempts=4"):
         delay_ms(lambda attempts: result, 4)
 
 
@@ -105,12 +105,12 @@ def test_attempts_must_be_a_positive_integer(attempts) -> None:
         (lambda: Fixed(1.0), "Fixed ms must be an int"),  # type: ignore[arg-type]
         (lambda: Fixed(MAX_SPAN_MS + 1), f"Fixed ms is {MAX_SPAN_MS + 1}"),
         (lambda: Exponential(0, 1), "Exponential base is 0"),
-        (lambda: Exponential(1, 0), "Exponential cap is 0"),
-        (lambda: Exponential(10, 5), r"Exponential cap is 5, less than its base 10: .*Fixed\(5\)"),
+        (lambda: Exponential(1, 0), "Exponential cap must be from 1 to .*, not 0"),
+        (lambda: Exponential(10, 5), r"Exponential cap \(5 ms\) is less than its base \(10 ms\).*Fixed\(5\)"),
         (lambda: Exponential(True, 1), "Exponential base must be an int"),
         (lambda: Exponential(1, "9"), "Exponential cap must be an int"),  # type: ignore[arg-type]
-        (lambda: Jitter(5), "not a backoff: 5"),  # type: ignore[arg-type]
-        (lambda: delay_ms(5, 1), "not a backoff: 5"),  # type: ignore[arg-type]
+        (lambda: Jitter(5), "a backoff must be .*, not 5"),  # type: ignore[arg-type]
+        (lambda: delay_ms(5, 1), "a backoff must be .*, not 5"),  # type: ignore[arg-type]
     ],
 )
 def test_invalid_policy_arguments_are_rejected_at_construction(make, names: str) -> None:

@@ -144,8 +144,8 @@ def test_invalid_lane_id_raises_id_error_that_suggests_lane_id(name: str) -> Non
     for wrong, says in (
         ("acme", r"lane 'acme' is not a branded id: it has 4 characters;.*; .*lanes\.lane_id\('acme'\)$"),
         ("LANzzzzzzzzzzz", "2.63 or more"),
-        ("", r"^the lane is an empty text; .*lanes\.lane_id\('acme'\)"),
-        (5, "^a lane is named by its id, .*must be str, not int"),
+        ("", r"^the lane must be a lane id, not an empty string; .*lanes\.lane_id\('acme'\)"),
+        (5, "^the lane must be a lane id, .*must be str, not int"),
     ):
         with pytest.raises(IdError, match=says):
             build(wrong)

@@ -374,7 +374,7 @@ def test_cancel_request_parser_ignores_malformed_and_unrelated_events() -> None:
 
 
 def test_current_token_raises_outside_a_job() -> None:
-    with pytest.raises(InvalidInputError, match="no job runs here"):
+    with pytest.raises(InvalidInputError, match="no job is running here"):
         current_token()
 
 

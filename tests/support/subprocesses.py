@@ -151,7 +151,7 @@ class Process:
 
     def templates(self) -> list[int]:
         """Return the pids of the templates of `--preload` from the log."""
-        return [int(pid) for pid in re.findall(r"the template is process (\d+)", self.log)]
+        return [int(pid) for pid in re.findall(r"from the template, process (\d+)", self.log)]
 
     def wait(self, seconds: float = 30) -> int:
         code = self.process.wait(stretched(seconds))

@@ -105,7 +105,7 @@ def test_second_ctrl_c_releases_the_running_job(on_tcp: Server, tmp_path: Path) 
         job = mq.remote("hangs", queue="default").enqueue()
         process.expect("began")
         process.signal(signal.SIGINT)
-        wait_until(lambda: "no more claims" in process.log)
+        wait_until(lambda: "will claim no more jobs" in process.log)
         assert job.state() == "active"
         process.signal_again(signal.SIGINT)
         assert process.wait() == 0, process.log

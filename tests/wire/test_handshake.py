@@ -72,7 +72,7 @@ def test_connect_succeeds_only_with_the_correct_password(start_server: StartServ
     with server.client() as client:
         client.execute("CONFIG", "SET", "requirepass", "hunter2")
     try:
-        by_both(server.url, ConnectError, "asks for a password")
+        by_both(server.url, ConnectError, "requires a password")
         by_both(f"unix://:wrong@{server.socket_path}", ConnectError, "password for user 'default' is wrong")
         by_both(f"unix://hunter2@{server.socket_path}", ConnectError, "write a colon first: :password@host")
         for url in (f"unix://:hunter2@{server.socket_path}", f"redis+socket://{server.socket_path}?password=hunter2"):
@@ -92,7 +92,7 @@ def test_acl_user_in_the_url_is_authenticated(start_server: StartServer) -> None
 
 def test_server_without_hello_is_rejected_with_the_required_versions(start_server: StartServer) -> None:
     server = start_server(options=["--rename-command", "HELLO", ""])
-    by_both(server.url, ConnectError, "needs Valkey 7.2, Redis 7.0 or newer")
+    by_both(server.url, ConnectError, "needs Valkey 7.2 or newer, or Redis 7.0 or newer")
 
 
 def test_old_server_is_rejected_with_its_version_before_any_write() -> None:
@@ -137,7 +137,7 @@ def test_db_option_selects_the_database_and_rejects_an_invalid_one(server: Serve
         info = conn.execute("CLIENT", "INFO")
         assert isinstance(info, bytes)
         assert b" db=5 " in info
-    by_both(f"{server.url}?db=99", ConnectError, "refuses database 99")
+    by_both(f"{server.url}?db=99", ConnectError, "refused to select database 99")
 
 
 # The fence
@@ -220,7 +220,7 @@ def test_warning_does_not_suggest_config_set_when_config_is_disabled(
     assert "set appendonly yes in your provider's settings" in warning
     assert "CONFIG" not in warning
     assert "on the running server and then" in warning
-    assert "or it starts empty" in warning
+    assert "or it will start empty" in warning
     assert "add a replica" in warning
     assert "getLogger('echomq.durability')" in warning
     assert caplog.records[-1].name == "echomq.durability"
@@ -239,7 +239,7 @@ def test_acl_advice_for_the_default_user_creates_a_separate_user(start_server: S
     server = start_server()
     with server.client() as client:
         client.execute("ACL", "SETUSER", "default", "resetkeys")
-        with pytest.raises(ConnectError, match="a user of its own") as refusal:
+        with pytest.raises(ConnectError, match="a separate user for EchoMQ") as refusal:
             connect(server.url)
         client.execute(*str(refusal.value).rpartition(": ")[2].split())
         client.execute("ACL", "SETUSER", "default", "allkeys")
@@ -260,7 +260,7 @@ def test_one_warning_lists_all_durability_risks_and_its_advice_fixes_them(
     [warning] = warnings(server, caplog)
     assert "snapshot" in warning
     assert "CONFIG REWRITE" in warning
-    assert "or it starts empty" in warning
+    assert "or it will start empty" in warning
     advised = re.findall(r"CONFIG SET \S+ \w+", warning)
     assert len(advised) == 4
     with server.client() as client:

@@ -87,7 +87,7 @@ def test_bad_password_function_errors_do_not_leak_the_token(guarded: Server) -> 
         return "hunter2"
 
     for password, kind, says in (
-        (lambda: ("ann", "hunter2"), ConnectError, "refuses what the password function gave"),
+        (lambda: ("ann", "hunter2"), ConnectError, "refused the credentials that the password function returned"),
         (lambda: 1 / 0, ConnectError, "the password function raised ZeroDivisionError"),
         (lambda: b"hunter2", InvalidInputError, "must return a str or"),
         (b"hunter2", InvalidInputError, "must be a str or a function"),

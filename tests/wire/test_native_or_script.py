@@ -148,7 +148,9 @@ def test_wire_can_be_set_in_the_url_and_the_option_overrides_it(start_server: St
 
 @pytest.mark.parametrize("wire", [5, 0, True, "six", "", 6.0, b"6"])
 def test_invalid_wire_is_rejected_with_the_allowed_values(wire: Any) -> None:
-    with pytest.raises(InvalidInputError, match=r"wire=.*: 4 \(scripts\), 6 \(native commands\) or auto is allowed"):
+    with pytest.raises(
+        InvalidInputError, match=r"wire=.*: the value must be 4 \(scripts\), 6 \(native commands\) or auto"
+    ):
         ConnectorOptions(wire=wire)
     if isinstance(wire, str):
         with pytest.raises(InvalidInputError, match=r"'valkey://h': wire=.*: 4 \(scripts\)"):
@@ -195,7 +197,7 @@ def test_older_module_is_used_for_the_commands_it_has() -> None:
 def test_auto_uses_scripts_and_wire_6_raises_when_the_acl_denies_command_info() -> None:
     refusal = ServerError("", reply="NOPERM this user has no permissions to run the 'command|info' command")
     assert native_scripts("host:1", "auto", refusal) == frozenset()
-    with pytest.raises(NativeMissingError, match=r"COMMAND INFO answers: NOPERM.*wire=4"):
+    with pytest.raises(NativeMissingError, match=r"COMMAND INFO replied: NOPERM.*wire=4"):
         native_scripts("host:1", 6, refusal)
 
 

@@ -143,7 +143,7 @@ def test_oversized_argument_fails_only_its_own_call() -> None:
     assert pipeline.take(deque([a, b, c])) == a.packed + c.packed
     [(refused, error)] = pipeline.refused
     assert refused is b
-    assert "set b: the word after 'emq:{q}:b' is 1,001 bytes; the server takes at most 1,000" in str(error)
+    assert "set b: the argument after 'emq:{q}:b' is 1,001 bytes, but the server accepts at most 1,000" in str(error)
 
 
 def test_resent_calls_count_toward_the_round_trip_limit() -> None:
@@ -237,7 +237,7 @@ def test_decoder_exception_becomes_unexpected_reply_error() -> None:
 
 @pytest.mark.parametrize("word", [None, True, 1.5 + 2j, ["x"], "\ud800"])
 def test_pack_rejects_unsendable_arguments(word: object) -> None:
-    with pytest.raises(InvalidInputError, match="cannot be sent"):
+    with pytest.raises(InvalidInputError, match="cannot send"):
         pack(Call("get", ("k",), (word,), as_int, command="GET"))  # type: ignore[arg-type]
 
 
@@ -252,5 +252,5 @@ def test_commands_that_change_the_connection_are_refused(words: tuple[str | int,
 
 @pytest.mark.parametrize("words", [(), (1,), ("",)])
 def test_raw_call_without_a_command_name_is_rejected(words: tuple[str | int, ...]) -> None:
-    with pytest.raises(InvalidInputError, match="begins with its name"):
+    with pytest.raises(InvalidInputError, match="must begin with its name"):
         raw(*words)

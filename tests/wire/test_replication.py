@@ -317,7 +317,7 @@ def test_replicas_option_below_the_actual_count_warns_once(
 def test_server_without_replicas_raises_replication_error_at_once(start_server: Callable[..., Server]) -> None:
     with EchoMQ(start_server().url + PATIENT, replicas=1, patience=600) as mq:
         send = mq.job(name="send")(lambda: None)
-        with pytest.raises(ReplicationError, match="has no replica: give it 1, or leave out replicas=1"):
+        with pytest.raises(ReplicationError, match="has no replicas: add 1, or remove replicas=1"):
             send.enqueue()
 
 
@@ -332,7 +332,7 @@ def test_denied_wait_command_returns_a_clear_replication_error(three: SentinelSe
 def test_replicas_option_is_rejected_when_embedded_but_ignored_in_testing(server: Server) -> None:
     with EchoMQ(replicas=1) as mq:
         send = mq.job(name="send")(lambda: None)
-        with pytest.raises(InvalidInputError, match="the embedded server has none"):
+        with pytest.raises(InvalidInputError, match="the embedded server has no replicas"):
             send.enqueue()
         with mq.testing(server.url):
             assert send.enqueue().state() == "pending"

@@ -65,9 +65,9 @@ def test_sentinel_user_needs_only_get_master_addr_by_name(guarded: SentinelServe
 
 def test_configuration_mistakes_raise_specific_errors_and_are_not_outages(guarded: SentinelServers) -> None:
     for url, says in {
-        f"{guarded.url}x{LOGIN}": "knows no service of that name (it knows 'main')",
+        f"{guarded.url}x{LOGIN}": "does not monitor a service with that name (it monitors 'main')",
         f"{guarded.url}{PATIENT}": "add ?sentinel_password=",
-        f"{guarded.url}{LOGIN}3": "sentinel_password is wrong",
+        f"{guarded.url}{LOGIN}3": "rejected the sentinel_password",
         f"{guarded.url.replace(':data@', ':hunter@')}{LOGIN}": "the password for user 'default' is wrong",
         f"valkey://:hunter2@{guarded.sentinels[0].address}/1{PATIENT}": "is a Sentinel",
         f"valkey+sentinel://{guarded.primary.address}/main{PATIENT}&sentinel_password=data": "is not a Sentinel",
@@ -86,7 +86,7 @@ def test_tls_to_a_plain_sentinel_suggests_sentinel_ssl_false(guarded: SentinelSe
 def test_unreachable_sentinels_count_as_an_outage() -> None:
     with reserved_port() as port:
         error = refusal(f"valkey+sentinel://127.0.0.1:{port}/main")
-    assert f"no Sentinel of 'main' answers: 127.0.0.1:{port}" in str(error)
+    assert f"no Sentinel of 'main' answered: 127.0.0.1:{port}" in str(error)
     assert is_outage(error)
 
 

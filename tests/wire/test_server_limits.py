@@ -73,7 +73,7 @@ async def test_oversized_call_raises_payload_too_large_on_both_connectors(
     async with aconnect(server.url) as conn:
         with pytest.raises(InvalidInputError):
             await conn.run(store(queue, 2 * MIB))
-        with pytest.raises(PayloadTooLargeError, match=r"^set: the word after 'k' is 2,097,152 bytes"):
+        with pytest.raises(PayloadTooLargeError, match=r"^set: the argument after 'k' is 2,097,152 bytes"):
             await conn.execute("SET", "k", "ä" * MIB)
 
 
@@ -83,7 +83,7 @@ def test_enqueue_many_error_names_the_job_with_the_oversized_payload(start_serve
     batch = jobs.enqueue_many(queue, [(ids[0], b"x"), (ids[1], b"x" * (MIB + 1)), (ids[2], b"x")])
     for [refused] in by_both(server.url, [batch]):
         assert isinstance(refused, PayloadTooLargeError)
-        assert f"enqueue_many {queue}: the word after '{ids[1]}' is 1,048,577 bytes" in str(refused)
+        assert f"enqueue_many {queue}: the argument after '{ids[1]}' is 1,048,577 bytes" in str(refused)
     with server.client() as client:
         assert client.execute("KEYS", "emq:*") == []
 

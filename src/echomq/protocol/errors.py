@@ -239,31 +239,41 @@ _CLASSES: dict[str, type[ServerError]] = {
 }
 
 _ADVICE: dict[str, str] = {
-    "token mismatch": "it was claimed again since; its new holder will settle it",
-    "job gone": "it has no row any more: it was completed or removed",
-    "not active": "it is not active: its lease lapsed or another caller has moved it",
-    "not scheduled": "it is not on the schedule",
-    "not dead": "only a dead job can be reprocessed",
-    "is a deleted child": "the job would wait for it forever, so it stays dead: remove it, and send a new flow",
-    "has no copy": "each time, its first parts expired or were deleted before the rest arrived: add it again",
-    "memo is full": "the job has as many names or bytes as it may have: record fewer or smaller values",
+    "token mismatch": "the job has since been claimed again, and the worker that now holds it will record its outcome",
+    "job gone": "the job no longer exists: it was completed or removed",
+    "not active": "the job is not active: its lease expired, or another client changed its state",
+    "not scheduled": "the job is not scheduled for later",
+    "not dead": "only a dead job can be retried",
+    "is a deleted child": "the job would wait forever for that child, so it stays dead: remove it, and send a new flow",
+    "has no copy": "on every try, the flow's first parts expired or were deleted before the rest arrived: add it again",
+    "memo is full": (
+        "the job has reached its limit on the number or size of recorded values: record fewer or smaller values"
+    ),
     "not paused": "queue {subject!r} is not paused: pause it, then try again",
-    "active jobs present": "queue {subject!r} has active jobs: wait until they have ended, or force it, and "
-    "their work is lost",
-    "job is locked": "a worker is running it: cancel it, or wait until it has ended, then try again",
-    "at concurrency ceiling": "queue {subject!r} has as many active jobs as its ceiling allows: try again when one "
-    "has ended, or raise the ceiling",
-    "must be JOB-namespaced": "give the id of a job: it begins with JOB",
-    "not of this flow": "the id has a job of its own, whose end would never reach this parent; nothing of the call was "
-    "written: give the child an id of its own, or let that job end or remove it",
-    "not a parent": "the id has a job that waits for no children; nothing of the call was written: give the parent an "
-    "id of its own, or let that job end or remove it",
-    "has other children": "the id has a parent that was added with other children; nothing of the call was written: "
-    "give the parent an id of its own, or repeat the flow with the ids that it was added with",
+    "active jobs present": (
+        "queue {subject!r} has active jobs: wait until they have finished, or use force, which discards their work"
+    ),
+    "job is locked": "a worker is running the job: cancel it, or wait until it has finished, then try again",
+    "at concurrency ceiling": (
+        "queue {subject!r} is at its concurrency limit: try again when a job has finished, or raise the limit"
+    ),
+    "must be JOB-namespaced": "pass a job id, which begins with JOB",
+    "not of this flow": (
+        "the child's id belongs to another job, whose outcome would never reach this parent; nothing was written: use "
+        "another id for the child, or remove that job or wait for it to finish"
+    ),
+    "not a parent": (
+        "the parent's id belongs to another job, which has no children; nothing was written: use another id for the "
+        "parent, or remove that job or wait for it to finish"
+    ),
+    "has other children": (
+        "the parent's id belongs to a job that was added with different children; nothing was written: use another id "
+        "for the parent, or repeat the flow with its original ids"
+    ),
 }
 _NO_ROOM_FOR_SIGNAL: Final = (
-    "job {subject} has no room for this signal: its steps and signals have as many names or bytes as it may have; "
-    "send a smaller value, such as the id of data that is kept elsewhere, or give the job fewer steps and signals"
+    "job {subject} has no room for this signal: its steps and signals have reached their limit in number or size; "
+    "send a smaller value, such as the id of data that is stored elsewhere, or use fewer steps and signals"
 )
 
 
@@ -317,9 +327,11 @@ def from_reply(text: str, *, verb: str, subject: str = "", token: str = "") -> S
     advice = next((a.format(subject=subject) for ending, a in _ADVICE.items() if text.endswith(ending)), "")
     refusal, named = decode_refusal(text)
     if refusal is Refusal.NATIVE_UNKNOWN:
-        advice = "the server has lost its native module: connect with wire='auto' or wire=4, or load it again"
+        advice = (
+            "the server no longer has the native module: connect with wire='auto' or wire=4, or load the module again"
+        )
     if refusal is Refusal.NATIVE_DENIED:
-        advice = f"give the user +{named} (ACL SETUSER), or connect with wire='auto' or wire=4"
+        advice = f"grant the user +{named} (ACL SETUSER), or connect with wire='auto' or wire=4"
     if kind is ServerFullError:
         advice = (
             "the server is at maxmemory: give it more memory, "

@@ -135,7 +135,7 @@ class SentinelConnection:
         (services,) = self._ask(("SENTINEL", "MASTERS"))
         if not isinstance(services, list):
             return ""
-        return f" (it monitors {', '.join(sorted((repr(_text(service, b'name')) for service in services))) or 'none'})"
+        return f" (it monitors {', '.join(sorted(repr(_text(service, b'name')) for service in services)) or 'none'})"
 
     def subscribe(self) -> None:
         """Subscribe to the failover channels. A user without permission to subscribe just gets no hints."""

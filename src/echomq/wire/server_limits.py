@@ -71,7 +71,7 @@ def too_large(call: Call[object], limits: Limits) -> PayloadTooLargeError | None
             place = (
                 f"the argument after {before!r}"
                 if isinstance(before, str) and 0 < len(before) <= _MAX_QUOTED
-                else "a word"
+                else "an argument"
             )
             return PayloadTooLargeError(
                 f"{f'{call.verb} {call.subject}'.strip()}: {place} is {size:,} bytes, but the server accepts at most "

@@ -223,13 +223,13 @@ async def test_sends_fail_fast_across_the_app_once_patience_has_run_out(way: str
     with Proxy(server) as proxy:
         async with connected(proxy.url, patience=0.2) as hello:
             proxy.lose_next_reply(server.kill9)
-            with pytest.raises(DisconnectedError, match=r"away since .* UTC") as lost:
+            with pytest.raises(DisconnectedError, match=r"unavailable since .* UTC") as lost:
                 await send(way, hello)
             assert lost.value.sent, "the first try may have run, though the repeat did not"
             await hello.mq.aclose()
             for later in ("blocking", "awaited"):
                 before = len(proxy._sockets)
-                with pytest.raises(DisconnectedError, match="away since") as lost:
+                with pytest.raises(DisconnectedError, match="unavailable since") as lost:
                     await send(later, hello)
                 assert not lost.value.sent
                 assert len(proxy._sockets) - before <= 4, "one try, and at most one more that ends the patience"

@@ -115,4 +115,4 @@ def test_worker_wire_flag_overrides_the_apps_wire_version(
     assert "Traceback" not in done.stderr
     done = worker("--wire", "5")
     assert (done.returncode, done.stdout) == (2, "")
-    assert "--wire 5: 4 (scripts), 6 (native commands) or auto is allowed" in done.stderr
+    assert "--wire 5: the value must be 4 (scripts), 6 (native commands) or auto" in done.stderr

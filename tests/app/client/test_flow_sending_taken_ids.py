@@ -187,7 +187,7 @@ def test_child_whose_id_is_taken_in_another_hash_slot_of_a_cluster(cluster, queu
 def test_flow_is_refused_if_every_new_id_is_taken(app, server, queue, monkeypatch):
     take_id(server, queue, taken := mint(), "completed")
     monkeypatch.setattr(flow_sending, "minter", SimpleNamespace(mint_many=lambda _: [mint(), taken]))
-    with pytest.raises(EchoMQError, match="100 fresh ids in a row were taken"):
+    with pytest.raises(EchoMQError, match="100 newly generated ids in a row were already taken"):
         chain(app.a.s(), app.c.s()).enqueue()
     assert rows_in(app, server) == []
 

@@ -199,12 +199,16 @@ def test_colliding_id_is_regenerated_for_a_send_with_options(mq: EchoMQ, send, m
 @pytest.mark.parametrize(
     ("options", "error", "why"),
     [
-        ({"lane": ""}, InvalidInputError, "lane '' must be printable text, at least one character"),
-        ({"lane": "a\nb"}, InvalidInputError, "lane 'a\\\\nb' must be printable text"),
+        ({"lane": ""}, InvalidInputError, "lane must be a non-empty string of printable characters, not ''"),
+        ({"lane": "a\nb"}, InvalidInputError, "lane must be a non-empty string of printable characters, not 'a\\\\nb'"),
         ({"lane": 5}, InvalidInputError, "lane must be str, not int: 5"),
         ({"queue": "a b"}, QueueNameError, "queue name 'a b' holds ' '"),
         ({"queue": 5}, QueueNameError, "queue name must be str, not int: 5"),
-        ({"dedup": ""}, InvalidInputError, "deduplication key '' must be printable text"),
+        (
+            {"dedup": ""},
+            InvalidInputError,
+            "deduplication key must be a non-empty string of printable characters, not ''",
+        ),
         ({"dedup": 5}, InvalidInputError, "dedup must be a key or a Dedup, not int: 5"),
         ({"max_attempts": 0}, InvalidInputError, "max_attempts must be from 1"),
         ({"max_attempts": "5"}, InvalidInputError, "max_attempts must be an integer, not str"),
@@ -231,7 +235,7 @@ def test_invalid_option_is_rejected_by_the_options_call(mq: EchoMQ, queue: str, 
 @pytest.mark.parametrize(
     ("make", "why"),
     [
-        (lambda: Dedup(""), "deduplication key '' must be printable text"),
+        (lambda: Dedup(""), "deduplication key must be a non-empty string of printable characters, not ''"),
         (lambda: Dedup(5), "deduplication key must be str, not int: 5"),
         (lambda: Dedup("k", window="60"), "the window of a Dedup must be a timedelta or a number of seconds"),
         (lambda: Dedup("k", window=timedelta(0)), "the window of a Dedup needs a span of time above zero"),

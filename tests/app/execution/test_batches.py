@@ -283,7 +283,7 @@ def test_job_is_handed_back_if_decoding_fails_during_halving(server, queue, unhu
     with EchoMQ(server.url, default_queue=queue, codec=Remote(), max_attempts=1) as mq:
         sent = mq.enqueue_many(map(mq.batch(name="echo", queue=queue, size=2, wait=HOUR)(echo).s, "ab"))
         burst(mq)
-        assert ([job.get(0) for job in sent], caplog.text.count("cannot be decoded again")) == (["a", "b"], 2)
+        assert ([job.get(0) for job in sent], caplog.text.count("could not be decoded again")) == (["a", "b"], 2)
 
 
 @pytest.mark.parametrize("is_batch", [False, True])
@@ -724,7 +724,7 @@ async def test_max_jobs_counts_batch_items_not_calls(mq: EchoMQ) -> None:
     sent = await double.asend(range(30))
     await (worker := Worker(mq, max_jobs=11)).serve()
     assert ([len(each) for each in double.calls], await sent[11].astate()) == ([8, 3], State.PENDING)
-    assert worker.worn == "it has run as many jobs as it may"
+    assert worker.worn == "the worker has reached its max_jobs limit"
 
 
 @pytest.mark.parametrize("batch_is_first", [True, False])

@@ -203,9 +203,7 @@ def test_callback_enqueue_error_is_logged_and_the_job_still_completes(
     worker = Worker(mq, burst=True)
     worker.run()
     assert worker.consumers[0].tally.completed == 1
-    assert [
-        record.getMessage() for record in caplog.records if "cannot be enqueued as its callback" in record.getMessage()
-    ]
+    assert [record.getMessage() for record in caplog.records if "could not enqueue its callback" in record.getMessage()]
     assert logging.ERROR in {record.levelno for record in caplog.records}
 
 

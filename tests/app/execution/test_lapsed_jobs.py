@@ -46,7 +46,7 @@ def test_twice_stalled_job_runs_in_its_own_process_and_others_wait_unclaimed(
         assert worker.wait() == 0
     assert mq.run(metrics.counts(queue)).completed == 3
     assert worker.log.count("lapsed 2 times, so it runs by itself") == 2
-    assert "1 at once; it waits in the queue" in worker.log
+    assert "it will wait in the queue, because this worker isolates only 1 at once" in worker.log
 
 
 @pytest.mark.chaos

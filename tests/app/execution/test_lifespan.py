@@ -127,7 +127,7 @@ def test_failing_shutdown_hook_is_logged_and_other_hooks_still_run(
 
     burst(mq)
     assert received == [*BEGUN, *ENDED]
-    (record,) = [each for each in caplog.records if "at the end of the worker" in each.getMessage()]
+    (record,) = [each for each in caplog.records if "while the worker was shutting down" in each.getMessage()]
     assert record.exc_info is not None
 
 

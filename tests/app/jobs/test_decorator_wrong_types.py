@@ -86,9 +86,9 @@ def test_drain_flags_reject_non_booleans(word: str) -> None:
         (app_with, {"middleware": Middleware()}, r"^middleware must be a list of middleware"),
         (app_with, {"middleware": "audit"}, r"^middleware must be a list of middleware"),
         (app_with, {"fence": None}, r"^fence must be str, not NoneType"),
-        (embedded, {"home": 5}, r"^home must be the path of a folder, as text or a Path, not 5$"),
+        (embedded, {"home": 5}, r"^home must be the path of a folder, as a string or a Path, not 5$"),
         (embedded, {"home": b"x"}, r"^home must be the path of a folder"),
-        (worker, {"queues": 5}, r"^queues must be a list of names, or weights by name, not 5$"),
+        (worker, {"queues": 5}, r"^queues must be a list of names, or a dict of names and weights, not 5$"),
         (worker, {"address": "tasks:mq"}, r"^address must be an Address, as in Address\('tasks:mq'\)"),
         (partial(supervisor, "tasks:mq"), {"grace": "5"}, r"^grace must be a timedelta or a number"),
         (every, {"args": "all"}, r"^args of a schedule must be a list of arguments, as in args=\[5\], not 'all'$"),
@@ -115,13 +115,13 @@ def test_schedule_name_must_be_a_non_empty_string(wrong: Any) -> None:
 
 @pytest.mark.parametrize("wrong", [5, None, URL, UNTYPED])
 def test_worker_rejects_a_non_app_argument(wrong: Any) -> None:
-    with pytest.raises(InvalidInputError, match=r"^a worker takes the EchoMQ whose jobs it runs, not "):
+    with pytest.raises(InvalidInputError, match=r"^Worker's first argument must be an EchoMQ, not "):
         Worker(wrong)
 
 
 @pytest.mark.parametrize("wrong", [5, None, b"tasks:mq", UNTYPED])
 def test_supervisor_rejects_an_argument_that_is_not_an_app_or_address(wrong: Any) -> None:
-    with pytest.raises(InvalidInputError, match=r"^a supervisor takes an EchoMQ, MODULE:OBJECT as text, or an Address"):
+    with pytest.raises(InvalidInputError, match=r"^Supervisor's app must be an EchoMQ, a 'MODULE:OBJECT' string or an"):
         Supervisor(wrong)
 
 

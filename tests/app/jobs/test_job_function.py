@@ -182,7 +182,7 @@ def test_a_module_that_is_imported_again_replaces_its_jobs(mq: EchoMQ) -> None:
         ({"max_attempts": 0}, InvalidInputError, "max_attempts must be from 1"),
         ({"max_attempts": True}, InvalidInputError, "max_attempts must be an integer"),
         ({"max_attempts": 1.5}, InvalidInputError, "max_attempts must be an integer"),
-        ({"backoff": "5"}, InvalidInputError, "not a backoff: '5'"),
+        ({"backoff": "5"}, InvalidInputError, "a backoff must be .*, not '5'"),
         ({"backoff": []}, InvalidInputError, "backoff is empty"),
     ],
 )

@@ -130,7 +130,7 @@ def test_exception_in_an_after_or_error_hook_is_logged_and_ignored(
     assert trace[3:4] + trace[7:8] == ["outer after 1", "outer error ZeroDivisionError"]
     assert [row["last_error"].split(b":")[0] for row in dead_rows()] == [b"ZeroDivisionError"]
     logged = [record.getMessage() for record in caplog.records if record.levelno >= logging.ERROR]
-    assert sum("hook" in line and "raised; the job stays as it is" in line for line in logged) == 2
+    assert sum("hook" in line and "which does not change the job's outcome" in line for line in logged) == 2
 
 
 def test_before_hook_can_snooze_the_job(mq: EchoMQ) -> None:

@@ -158,7 +158,7 @@ async def awaitable() -> None:
         ("b", awaitable, "step 'b' got a coroutine function: write await job.astep(...)"),
         ("b", 7, "step 'b' needs a function, not int"),
         ("a", int, "step 'a' is used twice in one run: give each its own name, as in f'a:{n}'"),
-        ("", int, "the name of a step '' must be printable text"),
+        ("", int, "the name of a step must be a non-empty string of printable characters, not ''"),
         ("n" * (MAX_STEP_NAME + 1), int, "has 201 characters; at most 200 are allowed"),
     ],
 )

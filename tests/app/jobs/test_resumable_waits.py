@@ -323,7 +323,7 @@ def test_invalid_signal_or_value_is_rejected_when_sent(mq: EchoMQ) -> None:
     mq.connection().run_many(
         memo.signal(job.queue, job.id, str(n), b"1", max_bytes=9_999) for n in range(MAX_MEMO_NAMES)
     )
-    with pytest.raises(StateError, match="as many names or bytes as it may have"):
+    with pytest.raises(StateError, match="reached their limit in number or size"):
         job.signal(PAID, Payment(1))
 
 

@@ -214,7 +214,7 @@ async def test_replacement_process_starts_only_after_the_old_one_exits(tasks, ev
     async with serving(tasks, grace=120):
         await answer(tasks.predict)
         following = await tasks.predict.aenqueue()
-        await until(lambda: events("unload") and "waiting for its predecessor" in caplog.text)
+        await until(lambda: events("unload") and "waiting for the previous process" in caplog.text)
         assert len(events("load")) == 1
         (tmp_path / "slow unload").unlink()
         assert await following.result(120) == "0"
@@ -230,7 +230,7 @@ async def test_second_replacement_process_also_waits_for_its_predecessor(tasks, 
         await answer(tasks.predict)
         caplog.clear()
         following = await tasks.predict.aenqueue()
-        await until(lambda: "waiting for its predecessor" in caplog.text or len(events("load")) > 2)
+        await until(lambda: "waiting for the previous process" in caplog.text or len(events("load")) > 2)
         loads = len(events("load"))
         (tmp_path / "slow unload").unlink()
         assert (loads, await following.result(120)) == (2, "0")

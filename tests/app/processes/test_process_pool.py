@@ -314,7 +314,7 @@ def test_job_completes_when_worker_and_job_process_both_get_sigterm_or_sighup(
         wait_until(lambda: asleep.exists() and asleep.read_text(), what="the job")
         for pid in (int(asleep.read_text()), worker.process.pid):
             os.kill(pid, number)
-        worker.wait_for_log("no more claims")
+        worker.wait_for_log("will claim no more jobs")
         (tmp_path / "go").touch()
         assert worker.wait() == 0
     finally:
@@ -354,7 +354,7 @@ def test_process_job_is_refused_if_the_app_is_not_importable(server: Server, que
     mq = EchoMQ(server.url, default_queue=queue)
     mq.job(name="apart", process=True)(lambda: None)
     with pytest.raises(
-        InvalidInputError, match="'apart' is to run in a process of its own, which finds an EchoMQ only"
+        InvalidInputError, match="'apart' has process=True, so a separate process must be able to import it"
     ):
         Worker(mq, burst=True).run()
 

@@ -199,5 +199,5 @@ def test_empty_or_unprintable_schedule_name_is_refused(mq: EchoMQ) -> None:
     def send() -> None: ...
 
     for build in (lambda: send.every(hours=1, name="a\nb"), lambda: Every(hours=1, name="")):
-        with pytest.raises(InvalidInputError, match="must be printable text"):
+        with pytest.raises(InvalidInputError, match="must be a non-empty string of printable characters"):
             build()

@@ -1,4 +1,4 @@
-"""A worker logs an error if its server has lost its data, or if one of its queues is an incomplete copy."""
+"""A worker says so if its server has lost its data, its data folder is new, or a queue is an incomplete copy."""
 
 import asyncio
 import logging
@@ -10,8 +10,10 @@ from echomq import EchoMQ, Worker
 from echomq.app.worker.missing_data import DataWatch
 from echomq.protocol.keys import DATA_ID
 from echomq.protocol.verbs import copying
+from echomq.wire.embedded.folder import locate
 from support.apps import burst
 from support.consumer_scene import until
+from support.servers import wait_until
 
 LOST = "the server has lost its data"
 
@@ -85,6 +87,21 @@ def test_worker_in_a_test_stores_no_data_id(server):
     with mq.testing(server.url), server.client() as client:
         burst(mq)
         assert client.execute("EXISTS", DATA_ID) == 0
+
+
+@pytest.mark.slow
+def test_only_the_worker_that_creates_the_data_folder_says_that_it_is_new(tmp_path, monkeypatch, caplog):
+    monkeypatch.setenv("ECHOMQ_IDLE_SECONDS", "0.2")
+    caplog.set_level(logging.INFO, "echomq.worker")
+    home = tmp_path / "data"
+    with EchoMQ(home=home) as mq:
+        mq.job(name="ping")(lambda: None)
+        burst(mq)
+        burst(mq)
+    (line,) = (message for message in caplog.messages if "empty data folder" in message)
+    assert line.startswith(f"created a new, empty data folder at {home}; if you expected jobs to be waiting, start")
+    assert "in the sender's working directory, or set ECHOMQ_HOME" in line
+    wait_until(lambda: not locate(home).supervisor_pid.exists())
 
 
 def test_starting_worker_reports_only_the_queue_that_is_an_incomplete_copy(mq, queue, caplog):

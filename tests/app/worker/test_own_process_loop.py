@@ -37,7 +37,7 @@ def test_system_exit_in_a_task_started_by_a_job_does_not_end_the_worker(
         other.enqueue()
     burst(mq)
     assert sorted(received) == sorted([error.__name__] * 3 + ["other"] * 3)
-    assert f"a task that a job has started raised {error.__name__}; the worker goes on" in caplog.text
+    assert f"task that a job started raised {error.__name__}; the worker will keep running" in caplog.text
     assert mq.run(metrics.counts(queue)).completed == 6
 
 

@@ -74,7 +74,7 @@ def start(tmp_path: Path, server: Server, queue: str) -> Iterator[Start]:
 
 
 def template_of(worker: Process) -> int:
-    worker.wait_for_log("the template is process")
+    worker.wait_for_log("from the template, process")
     return worker.templates()[-1]
 
 
@@ -168,7 +168,7 @@ def test_supervisor_exits_although_something_from_the_import_never_ends(start: S
     more = f"import threading\nfrom echomq.app.worker import own_process\nown_process.MARGIN_S = 0.5\n{hang}\n"
     supervisor = start("--max-jobs=9", "--burst", more=more)
     assert supervisor.wait() == 1
-    assert "the supervisor exits without waiting any longer" in supervisor.log
+    assert "the supervisor is exiting without waiting any longer" in supervisor.log
 
 
 @pytest.mark.slow
@@ -229,7 +229,7 @@ def test_stop_signal_to_the_template_does_not_cut_the_grace_period_short(
     wait_until(lambda: noted(tmp_path / "held"), what="the job")
     for pid in (template_of(worker), worker.process.pid):
         os.kill(pid, signal.SIGTERM)
-    worker.wait_for_log("told to stop")
+    worker.wait_for_log("received a stop request")
     (tmp_path / "go").touch()
     assert worker.wait() == 0
     assert [job.get(0)] == pids(tmp_path / "held")

@@ -216,7 +216,7 @@ def test_second_signal_interrupts_hooks_and_atexit_but_still_hands_back_the_job(
     reached(tmp_path, place, pid)
     worker.signal(signal.SIGINT)
     assert worker.wait() == 0
-    assert f"{name} is cut short" in worker.log
+    assert f"waiting for {name}" in worker.log
     assert_handed_back(mq, job)
 
 
@@ -234,7 +234,7 @@ def test_job_is_handed_back_even_if_an_atexit_function_hangs(begin: Begin, mq: E
     worker, job, _ = begin("plain", "--grace", "0", hold="atexit", tasks=NO_MARGIN + TASKS)
     worker.signal(signal.SIGTERM)
     assert worker.wait() == 0
-    assert "atexit has had 0.5 s" in worker.log
+    assert "the atexit functions did not finish within 0.5 s" in worker.log
     assert_handed_back(mq, job)
 
 
@@ -287,7 +287,7 @@ def test_supervisor_forces_hand_back_when_a_shutdown_hook_hangs(
     finally:
         (tmp_path / "hold hook").unlink()
         supervisor.close()
-    assert "does not end: it is told to end at once" in supervisor.log
+    assert "did not exit in time; telling it to stop at once" in supervisor.log
     assert_handed_back(mq, job)
 
 
@@ -319,8 +319,12 @@ def test_job_process_with_a_hanging_shutdown_hook_is_killed_and_logged(
     if twice:
         reached(tmp_path, "hook", pid)
         worker.signal(signal.SIGINT)
-    why = "its worker stops at once" if twice else "its shutdown hooks and atexit functions have had 0.5 s"
-    wait_until(lambda: f"job process {pid} is killed: {why}" in worker.log, seconds=40, what="the kill")
+    why = (
+        "the worker is stopping at once"
+        if twice
+        else "its shutdown hooks and atexit functions did not finish within 0.5 s"
+    )
+    wait_until(lambda: f"killed job process {pid}: {why}" in worker.log, seconds=40, what="the kill")
     wait_until(lambda: not alive(pid), what="its end")
 
 
@@ -329,7 +333,7 @@ def test_job_process_still_running_a_job_after_grace_is_killed_and_logged(begin:
     worker, job, pid = begin("apart", "--grace", "0")
     worker.signal(signal.SIGTERM)
     assert worker.wait() == 0
-    assert f"job process {pid}, which runs {job.id}, is killed" in worker.log
+    assert f"killed job process {pid}, which was running {job.id}: " in worker.log
     assert_handed_back(mq, job)
 
 

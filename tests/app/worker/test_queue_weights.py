@@ -70,7 +70,7 @@ def test_worker_serves_an_undeclared_queue_alongside_a_declared_one_and_logs_it(
         job = work.options(queue=left).enqueue()
     Worker(mq, queues=[queue, left], burst=True).run()
     assert job.get() == 5
-    assert f"no job of this app is in queue {left}" in caplog.text
+    assert f"no job function of this app uses queue {left}" in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -79,10 +79,10 @@ def test_worker_serves_an_undeclared_queue_alongside_a_declared_one_and_logs_it(
         ({"queues": {"mail": 0}}, "the weight of queue 'mail' must be from 1 to 1000, not 0"),
         ({"queues": {"mail": 1_001}}, "the weight of queue 'mail' must be from 1 to 1000, not 1001"),
         ({"queues": {"mail": 1.5}}, "the weight of queue 'mail' must be"),
-        ({"queues": {"maill": 3}}, "no job is in queue 'maill'; there are jobs in 'mail'"),
-        ({"queues": ["mail", "maill"]}, r"there are jobs in 'mail'; to serve it all the same, name it in EchoMQ"),
-        ({"queues": {"mail": 3}, "order": "strict"}, "in a strict order a queue has no weight"),
-        ({"order": "strict"}, "a strict order is that of the queues given: give queues="),
+        ({"queues": {"maill": 3}}, r"uses queue 'maill' \(did you mean 'mail'\?\)"),
+        ({"queues": ["mail", "maill"]}, r"did you mean 'mail'\?\); to serve it anyway, add it to EchoMQ"),
+        ({"queues": {"mail": 3}, "order": "strict"}, "queue weights cannot be combined with order='strict'"),
+        ({"order": "strict"}, "order='strict' needs a list of queues: pass queues="),
         ({"order": "random"}, "order must be 'shares' or 'strict', not 'random'"),
         ({"max_jobs": 0}, "max_jobs must be"),
         ({"max_rss": 0}, "max_rss must be"),
@@ -107,6 +107,6 @@ def test_worker_stops_after_exactly_max_jobs_and_records_the_reason(mq: EchoMQ, 
     worker = Worker(mq, max_jobs=7)
     worker.run()
     assert len(order) == 7
-    assert worker.worn == "it has run as many jobs as it may"
+    assert worker.worn == "the worker has reached its max_jobs limit"
     worker.run()
     assert len(order) == 14

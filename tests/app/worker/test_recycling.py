@@ -31,14 +31,16 @@ async def test_worker_over_max_rss_finishes_active_jobs_and_claims_no_more(mq: E
     assert not serving.done()
     go.set()
     await serving
-    assert "MB are allowed" in worker.worn
+    assert "MB of memory, over its limit of" in worker.worn
     assert (await mq.arun(metrics.counts(queue))).completed == 1
     assert (await mq.arun(metrics.row(queue, late.id)))["attempts"] == b"0"
 
 
 async def test_max_rss_below_startup_memory_is_refused(mq: EchoMQ, queue: str) -> None:
     mq.job(name="work")(lambda: None)
-    with pytest.raises(InvalidInputError, match=r"max_rss is 5 bytes, and a worker of this app has [\d,]+ before its"):
+    with pytest.raises(
+        InvalidInputError, match=r"max_rss is 5 bytes, but a worker of this app already uses [\d,]+ bytes before"
+    ):
         await Worker(mq, max_rss=5).serve()
 
 

@@ -42,7 +42,7 @@ def test_moved_or_renamed_schedule_keeps_its_due_time_run_count_and_paused_state
     assert [(each.name, each.next_run, each.runs, each.paused) for each in new.schedules()] == [
         (name, before.next_run, 7, paused)
     ]
-    assert (f"stays paused; to run it: echomq schedules {queue} {name} --resume" in caplog.text) == paused
+    assert (f"is still paused; to resume it, run: echomq schedules {queue} {name} --resume" in caplog.text) == paused
     (left,) = (each for each in old.schedules(resting=True) if each.name == "n")
     assert (left.resting, left.over, left.next_run, left.declared_by) == (True, False, None, "support")
     assert left in old.inspect.schedules("a")
@@ -168,7 +168,7 @@ def test_old_and_new_schedules_run_separately_after_15_minutes_of_overlap(
 ) -> None:
     site.begin_with(first := site.version("a"))
     one, two = Live(first, OLD), Live(site.version("b"), NEW)
-    assert "n of queue b waits while workers with other code declare n of queue a" in caplog.text
+    assert "n of queue b will not run while workers with different code declare n of queue a" in caplog.text
     for minutes, firing in ((14, {"a/n"}), (1, {"a/n", "b/n"})):
         site.age_wait("b", "n", minutes=minutes)
         two.check(), one.check()

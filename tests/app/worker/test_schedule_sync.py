@@ -204,12 +204,12 @@ async def test_registration_is_retried_until_the_server_accepts_writes(
             raw.execute("CONFIG", "SET", "maxmemory", 1)
             worker = Worker(mq)
             serving = asyncio.ensure_future(worker.serve())
-            await until(lambda: "not brought up to date" in caplog.text, "the server has refused")
+            await until(lambda: "could not update the declared schedules" in caplog.text, "the server has refused")
             raw.execute("CONFIG", "SET", "maxmemory", 0)
             await until(lambda: raw.execute("ZCARD", "emq:{q}:cron") == 1, "the schedule is registered")
             worker.stop()
             await serving
-    assert caplog.text.count("not brought up to date") == 1
+    assert caplog.text.count("could not update the declared schedules") == 1
 
 
 def test_schedule_removed_from_the_code_is_logged_with_the_remove_command(
@@ -234,7 +234,7 @@ def test_schedules_can_be_turned_off(server: Server, queue: str, monkeypatch: py
         assert [(each.name, each.last_run) for each in mq.schedules()] == [("by hand", None)]
     assert EchoMQ(server.url, schedules=True).fires_schedules
     monkeypatch.setenv("ECHOMQ_SCHEDULES", "none")
-    with pytest.raises(InvalidInputError, match="write 0 to turn schedules off"):
+    with pytest.raises(InvalidInputError, match="set it to 0 to turn schedules off"):
         EchoMQ(server.url)
 
 

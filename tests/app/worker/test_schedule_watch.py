@@ -42,9 +42,9 @@ async def test_running_worker_restores_a_schedule_after_data_loss_or_a_canary_de
         serving = asyncio.ensure_future(worker.serve())
         await until(lambda: bool(worker.consumers), "it has started")
         site.raw.execute("DEL", "emq:{a}:cron", "emq:{a}:cron:n", "emq:{a}:declared")
-        await until(lambda: "n of queue a was gone from the server" in caplog.text, "it is registered again")
+        await until(lambda: "n of queue a was missing from the server" in caplog.text, "it is registered again")
         await Worker(canary, burst=True).serve()
-        await until(lambda: "n of queue a was stored as no live worker declares it" in caplog.text, "it is reset")
+        await until(lambda: "reset the schedule n of queue a to this worker's definition" in caplog.text, "it is reset")
         worker.stop()
         await serving
         assert [each.line for each in await mq.aschedules()] == ["0 0 1 1 *"]

@@ -78,7 +78,7 @@ def test_a_second_signal_ends_a_worker_whose_start_up_hook_blocks_the_loop(
     process.signal(signal.SIGTERM)
     process.signal(signal.SIGINT)
     assert process.wait() == 0
-    assert "again, while something blocks the event loop: it ends, with no active jobs" in process.log
+    assert "again while the event loop was blocked; exiting with no active jobs" in process.log
 
 
 def test_a_second_signal_ends_a_worker_whose_shutdown_hook_blocks_the_loop(
@@ -108,8 +108,8 @@ def test_job_blocking_the_loop_still_completes_after_two_signals(
     assert process.wait() == 0
     assert len(noted(tmp_path / "done")) == 1
     assert app.run(metrics.state(queue, job.id)) is State.ABSENT
-    assert "blocks the event loop" not in process.log
-    assert "SIGINT again: running jobs are handed back at once" in process.log or "SIGTERM again" in process.log
+    assert "the event loop was blocked" not in process.log
+    assert "SIGINT again: handing back the running jobs at once" in process.log or "SIGTERM again" in process.log
 
 
 # A supervisor

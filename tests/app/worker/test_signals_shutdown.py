@@ -123,7 +123,7 @@ def test_first_signal_lets_the_running_job_finish_and_stops_claims(
     worker.expect("started")
     waiting = send(mq, f"{name}-until")
     worker.signal(number)
-    wait_until(lambda: "no more claims" in worker.log, what="the worker's hearing of it")
+    wait_until(lambda: "will claim no more jobs" in worker.log, what="the worker's hearing of it")
     (tmp_path / "go").touch()
     worker.expect("ended")
     assert worker.wait() == 0
@@ -164,7 +164,7 @@ def test_second_signal_hands_back_running_jobs_immediately(mq: EchoMQ, queue: st
     worker = start("--grace", "600")
     worker.expect("started")
     worker.signal(signal.SIGTERM)
-    wait_until(lambda: "SIGTERM: no more claims" in worker.log)
+    wait_until(lambda: "SIGTERM: the worker will claim no more jobs" in worker.log)
     assert mq.run(metrics.state(queue, job_id)) is State.ACTIVE
     worker.signal(signal.SIGINT)
     assert worker.wait() == 0

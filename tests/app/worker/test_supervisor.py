@@ -123,9 +123,9 @@ def test_killed_worker_is_replaced(start: Start, app: EchoMQ, queue: str) -> Non
 def test_repeatedly_crashing_worker_is_restarted_with_exponential_backoff(start: Start, tmp_path: Path) -> None:
     (tmp_path / "crash").touch()
     process = start("--processes", "2")
-    wait_until(lambda: "another one is started in 2000 ms" in process.log, seconds=50, what="three deaths")
-    log = "".join(process.log.partition("started in 2000 ms")[:2])  # a fourth may have started since
-    waits = [line.rpartition(" in ")[2] for line in log.splitlines() if "another one is started" in line]
+    wait_until(lambda: "starting a replacement in 2000 ms" in process.log, seconds=50, what="three deaths")
+    log = "".join(process.log.partition("replacement in 2000 ms")[:2])  # a fourth may have started since
+    waits = [line.rpartition(" in ")[2] for line in log.splitlines() if "starting a replacement" in line]
     assert waits == ["500 ms", "1000 ms", "2000 ms"]
     assert "ended with SIGABRT" in log
     assert "3 times in a row" in log
@@ -170,7 +170,7 @@ def test_workers_finish_their_jobs_and_exit_when_the_supervisor_is_killed(
 @pytest.mark.parametrize(
     ("options", "code", "said"),
     [
-        (("--queue", "nowhere"), 2, "no job is in queue 'nowhere'"),
+        (("--queue", "nowhere"), 2, "no job function of this app uses queue 'nowhere'"),
         (("--queue", "mail=much"), 2, "'much' is not a weight"),
         (("--url", "valkey://localhost:1", "--burst"), 1, "cannot connect to localhost:1"),
     ],
@@ -209,7 +209,7 @@ def test_a_worker_with_too_much_memory_is_replaced_while_it_finishes_its_jobs(
     slow = app.jobs["held"].enqueue(0)
     wait_until(lambda: noted(tmp_path / "begun"), what="a worker")
     app.jobs["hoard"].enqueue(1)
-    wait_until(lambda: "MB are allowed: it finishes its active jobs" in process.log, what="the memory")
+    wait_until(lambda: "MB; it will finish its active jobs" in process.log, what="the memory")
     app.jobs["work"].enqueue(2)
     wait_until(lambda: noted(tmp_path / "done"), what="the job in another process")
     old, new = (pid for number, pid in noted(tmp_path / "begun") if number != 1)
@@ -238,7 +238,7 @@ def test_long_jobs_with_max_jobs_1_start_only_one_replacement_worker(start: Star
     for number in range(3):
         app.jobs["held"].enqueue(number)
     process = start("--max-jobs", "1", "--concurrency", "1", "--grace", "0")
-    wait_until(lambda: process.log.count("to be replaced") >= 2, what="two workers at their limit")
+    wait_until(lambda: process.log.count("and then be replaced") >= 2, what="two workers at their limit")
     process.signal(signal.SIGTERM)
     assert process.wait() == 0
     assert len(process.workers()) == 2
@@ -256,7 +256,7 @@ def test_a_worker_that_is_full_of_timed_out_threads_is_replaced(
     (_, old), *_ = noted(tmp_path / "begun")
     ((number, new),) = noted(tmp_path / "done")
     assert (number, old != new) == (2, True)
-    process.wait_for_log("all its concurrency is used up by functions that keep running after their timeout")
+    process.wait_for_log("slots are held by functions that are still running after their timeout")
     ended = Counts(0, 0, 0, dead=2, completed=1, failed=2)
     wait_until(lambda: app.run(metrics.counts(queue)) == ended, what="the three ends")
 
@@ -266,10 +266,10 @@ def test_sighup_replaces_the_workers_one_after_another(start: Start, app: EchoMQ
     process = start("--processes", "2")
     before = serving(process, app, queue, 2)
     process.signal(signal.SIGHUP)
-    wait_until(lambda: process.log.count("and is replaced") == 2, what="two ends")
+    wait_until(lambda: process.log.count("; replacing it") == 2, what="two ends")
     after = serving(process, app, queue, 2)
     assert not before & after
-    replaced = [n for n, line in enumerate(process.log.splitlines()) if "and is replaced" in line]
+    replaced = [n for n, line in enumerate(process.log.splitlines()) if "; replacing it" in line]
     assert any("serving" in line for line in process.log.splitlines()[replaced[0] : replaced[1]])
 
 
@@ -279,7 +279,7 @@ def test_reload_restarts_workers_on_change_and_survives_an_import_error(
     process = start("--reload")
     (first,) = serving(process, app, queue, 1)
     (tmp_path / "tasks.py").write_text("1 / 0")
-    wait_until(lambda: "waiting for a change" in process.log, what="the mistake")
+    wait_until(lambda: "waiting for a source file to change" in process.log, what="the mistake")
     assert "ZeroDivisionError" in process.log
     assert not alive(first)
     (tmp_path / "tasks.py").write_text(TASKS.replace('note("done", number)', 'note("changed", number)'))
@@ -325,11 +325,11 @@ def test_worker_options_dict_matches_the_worker_signature() -> None:
 
 def test_invalid_supervisor_arguments_are_refused_by_the_constructor(mq: EchoMQ) -> None:
     mq.job(name="work")(lambda: None)
-    with pytest.raises(InvalidInputError, match="only as a global of a module"):
+    with pytest.raises(InvalidInputError, match="to a global variable of a module"):
         Supervisor(mq)
     with pytest.raises(InvalidInputError, match="processes must be from 1 to 1000, not 0"):
         Supervisor("tasks:mq", processes=0)
-    with pytest.raises(InvalidInputError, match="leave one of them out"):
+    with pytest.raises(InvalidInputError, match="remove one of them"):
         Supervisor("tasks:mq", reload=True, burst=True)
 
 
@@ -360,6 +360,6 @@ def test_a_worker_that_hangs_in_a_startup_hook_is_reported_and_not_killed(server
     program = "from echomq.app.worker import supervisor as s; s._SLOW_START_S = 0.1; "
     program += "s.Supervisor('tasks:mq', processes=1, burst=True).run()"
     with closing(Process(tmp_path, TASKS + hook, server, queue, command=("-c", program))) as process:
-        wait_until(lambda: process.log.count("has not begun to serve") >= 2)
+        wait_until(lambda: process.log.count("is still starting after") >= 2)
         (tmp_path / "go").touch()
         assert process.wait() == 0, process.log

@@ -184,10 +184,10 @@ def test_worker_serves_only_the_given_queues(mq: EchoMQ, queue: str) -> None:
 @pytest.mark.parametrize(
     ("options", "why"),
     [
-        ({"queues": ["maill"]}, r"no job is in queue 'maill'; there are jobs in 'mail'"),
-        ({"queues": []}, "one queue or more"),
-        ({"queues": "mail"}, r"a list of names, not a text; write queues=\['mail'\]"),
-        ({"queues": ["mail", 5]}, "a list of names, not of int: 5"),
+        ({"queues": ["maill"]}, r"uses queue 'maill' \(did you mean 'mail'\?\)"),
+        ({"queues": []}, "at least one queue"),
+        ({"queues": "mail"}, r"a list of names, not a string: write queues=\['mail'\]"),
+        ({"queues": ["mail", 5]}, "each queue name must be a string, not int: 5"),
         ({"concurrency": 100_001}, "concurrency must be from 1 to 100000, not 100001"),
         ({"concurrency": 0}, "concurrency"),
         ({"grace": timedelta(seconds=-1)}, "grace"),

@@ -80,7 +80,7 @@ def test_job_that_cancels_worker_tasks_counts_as_stalled_and_ends_dead(
     )
     row = mq.run(metrics.row(queue, job.id))
     assert (row["last_error"], row["stalled"]) == (b"stalled", b"5"), program.log
-    assert program.log.count("a job has cancelled the worker's own tasks") == 1, program.log
+    assert program.log.count("a job cancelled the worker's tasks") == 1, program.log
     assert "Traceback" not in program.log
     assert len(noted(tmp_path / "ran")) == 4
 

@@ -109,7 +109,7 @@ def test_forked_child_that_returns_from_the_job_exits_without_settling_it(
         wait_until(lambda: len(noted(tmp_path / "copies")) == 15, what="the copies have begun")
         copies = [pid for _, pid in noted(tmp_path / "copies")]
         wait_until(lambda: not any(map(alive, copies)), what="the copies have ended")
-        wait_until(lambda: program.log.count("came back from the job") == 15, what="a line for each")
+        wait_until(lambda: program.log.count("returned from the job's function") == 15, what="a line for each")
         counts = mq.run(metrics.counts(queue))
         assert (counts.completed, counts.failed, counts.dead) == (15, 0, 0)
         assert len(program.log.splitlines()) == 15, program.log
@@ -152,7 +152,7 @@ uvloop.new_event_loop().run_until_complete(main())
 def test_forked_child_does_not_consume_the_workers_event_loop_wakeup() -> None:
     done = python("-c", WAKES)
     assert done.returncode == 0, done.stderr
-    assert done.stderr.count("came back from the job") == 1
+    assert done.stderr.count("returned from the job's function") == 1
 
 
 @pytest.mark.slow

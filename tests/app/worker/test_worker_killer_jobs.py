@@ -64,7 +64,7 @@ def test_job_that_kills_its_worker_dies_and_other_jobs_complete_once(
     program = Process(tmp_path, TASKS, server, queue, command=("tasks.py",))
     try:
         for death in (1, 2):
-            wait_until(lambda n=death: program.log.count("another one is started") == n, seconds=60, what="a death")
+            wait_until(lambda n=death: program.log.count("starting a replacement") == n, seconds=60, what="a death")
             # Their leases would end by themselves, but that takes long enough for a busy machine to keep the others.
             dead = noted(tmp_path / "killed")[-1][1]
             holders = dict(noted(tmp_path / "begun"))
@@ -94,4 +94,4 @@ def test_job_that_kills_its_worker_dies_and_other_jobs_complete_once(
     assert done == Counter(range(len(sent))), "each neighbour took effect once"
     active = mq.connection().execute("HGET", keys(queue).base + "gactive", lanes.lane_id("l"))
     assert active in (None, b"0"), "the lane has its concurrency back"
-    assert program.log.count("another one is started") == 2, "only the first two deaths took a worker"
+    assert program.log.count("starting a replacement") == 2, "only the first two deaths took a worker"

@@ -117,12 +117,12 @@ def test_jobs_changing_signals_cwd_or_alarms_do_not_affect_worker_or_later_jobs(
             run(mq, "process", "mess")
             assert run(mq, "process", "daemon_habits") == [3, 0, "SIG_IGN"]
         assert run(mq, "process", "own_loop") == "ran"
-        wait_until(lambda: "SIGALRM is ignored" in worker.log and "SIGTERM; it is set again" in worker.log)
-        wait_until(lambda: "has replaced the worker's handler of SIGINT" in worker.log)
+        wait_until(lambda: "ignoring SIGALRM" in worker.log and "SIGTERM handler; reinstalling it" in worker.log)
+        wait_until(lambda: "replaced the worker's SIGINT handler" in worker.log)
         for kind in KINDS:
             assert run(mq, kind, "terminate") == -signal.SIGTERM
-        assert "no more claims" not in worker.log
-        assert worker.log.count("has replaced") == 1
+        assert "will claim no more jobs" not in worker.log
+        assert worker.log.count("hook replaced") == 1
         worker.signal(signal.SIGTERM)
         assert worker.wait() == 0
         assert "Traceback" not in worker.log
@@ -157,7 +157,7 @@ def test_stray_alarm_during_a_log_write_is_logged_after_the_write(
         worker.signal(signal.SIGTERM)
         assert worker.wait() == 0
         assert "Traceback" not in worker.log
-        assert worker.log.index("ring now") < worker.log.index("SIGALRM is ignored")
+        assert worker.log.index("ring now") < worker.log.index("ignoring SIGALRM")
     finally:
         worker.close()
 
@@ -183,7 +183,7 @@ run_until(loop, end)
 def test_raising_signal_handler_does_not_end_the_idle_event_loop() -> None:
     done = python("-c", RAISING_HANDLER)
     assert done.returncode == 0, done.stderr
-    assert "a signal handler raised outside its job" in done.stderr
+    assert "signal handler raised an exception outside that job" in done.stderr
 
 
 FORK_DURING_START = """
@@ -230,7 +230,7 @@ def test_worker_as_pid_1_reaps_orphans_and_forwards_signals(
         assert run(mq, "plain", "orphan") == 3
         run(mq, "plain", "stop")
         assert worker.wait() == 0
-        assert "SIGTERM: no more claims" in worker.log
+        assert "SIGTERM: the worker will claim no more jobs" in worker.log
     finally:
         worker.close()
 

@@ -117,7 +117,7 @@ def test_a_completion_is_retried_four_times_after_an_unknown_error(mq, caplog, m
     job = mq.job(name="charge")(lambda: runs.append(1)).enqueue()
     burst(mq)
     assert (job.state(), runs, refusals) == (state, [1], [])
-    assert len(logged(caplog, "cannot be settled")) == (state == "active")
+    assert len(logged(caplog, "could not record the outcome of job")) == (state == "active")
 
 
 @pytest.mark.slow

@@ -87,7 +87,7 @@ def test_json_output_lists_the_scenarios_selected_with_only(run_cli: Any) -> Non
     ("argv", "code", "message"),
     [
         (("--only", "clam"), 2, "echomq: no scenario is named 'clam'; the nearest: claim"),
-        (("--wire", "5"), 2, "echomq: --wire 5: 4 (scripts), 6 (native commands) or auto is allowed"),
+        (("--wire", "5"), 2, "echomq: --wire 5: the value must be 4 (scripts), 6 (native commands) or auto"),
         (("unix:///nowhere/s?wire=5",), 2, "echomq: 'unix:///nowhere/s': wire='5': 4 (scripts), 6 (native"),
         (("ftp://nowhere",), 2, "echomq: "),
         (("unix:///nowhere/s",), 1, "echomq: "),
@@ -106,7 +106,7 @@ def test_wire_6_needs_the_module_and_auto_does_not(run_cli: Any, start_server: C
     bare = start_server(module=False)
     done = run_cli("conformance", bare.url, "--wire", "6")
     assert (done.code, done.out) == (1, "")
-    assert "no native commands, which wire 6 sends" in done.err
+    assert "no native commands, which wire=6 requires" in done.err
     assert "wire=4" in done.err
     done = run_cli("conformance", bare.url, "--wire", "auto", "--only", "claim")
     assert done.code == 0, done.err

@@ -116,7 +116,9 @@ def test_invalid_app_target_exits_2_with_one_line(here: Any, tasks: Path, target
 
 def test_unknown_queue_error_suggests_the_nearest_queue(here: Any, queue: str) -> None:
     done = here("worker", "tasks:mq", "--queue", queue, "--queue", f"{queue}-image")
-    assert sentence(done).startswith(f"no job is in queue '{queue}-image'; there are jobs in '{queue}-images'")
+    assert sentence(done).startswith(
+        f"no job function of this app uses queue '{queue}-image' (did you mean '{queue}-images'"
+    )
     assert done.code == 2
 
 
@@ -267,7 +269,7 @@ def test_burst_worker_logs_job_counts_and_the_deadline_of_each_unknown_job(
     assert "1 job was run, 3 were postponed or died without running" in done.stderr
     for job in unknown:
         (line,) = (line for line in done.stderr.splitlines() if job.id in line)
-        assert line.endswith("; again in 1000 ms, and dead in 300 s unless a worker has run it by then")
+        assert line.endswith("tried again in 1000 ms, and will be dead in 300 s unless a worker has run it by then")
 
 
 @pytest.mark.slow
@@ -275,7 +277,7 @@ def test_max_rss_below_the_startup_memory_exits_2(run: Run, tasks: Path) -> None
     done = run("worker", "tasks:mq", "--max-rss", "5")
     assert done.returncode == 2
     (line,) = (line for line in done.stderr.splitlines() if "max_rss is 5 bytes" in line)
-    assert "before its first job: allow more" in line
+    assert "before its first job: raise the limit" in line
 
 
 @pytest.mark.slow

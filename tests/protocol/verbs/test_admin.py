@@ -158,7 +158,7 @@ def test_counts_match_the_size_of_each_state_set(scene: Scene) -> None:
 
 @pytest.mark.parametrize("name", ["", "sleeping", "Pending", "wake", "lanes", None, 5])
 def test_count_rejects_an_unknown_name(name: Any) -> None:
-    with pytest.raises(InvalidInputError, match="there is no count of"):
+    with pytest.raises(InvalidInputError, match="unknown count"):
         metrics.count("q", name)
 
 

@@ -20,7 +20,7 @@ def found(scene: Scene) -> list[Breach]:
 
 
 def held(root: Node, waits: int, there: int) -> list[Breach]:
-    return [Breach(root.id, f"held for good: it waits for {waits} children, and {there} of them exist")]
+    return [Breach(root.id, f"held forever: the job is waiting for {waits} children, but only {there} of them exist")]
 
 
 def lose(scene: Scene, each: Node) -> None:

@@ -52,7 +52,7 @@ def test_audit_reports_a_wrong_type_key_and_checks_the_rest(scene: Scene, name: 
         seen = found(scene, mend=mend)
         assert Breach(scene.queue, f"wrong type: {scene.keys.base}{name} is a {is_now}, not a {kind}") in seen
         assert not ghost or ghost in {breach.subject for breach in seen}
-        assert Breach(held, "held for good: it waits for 2 children, and 1 of them exist") in seen
+        assert Breach(held, "held forever: the job is waiting for 2 children, but only 1 of them exist") in seen
     assert scene.execute("TYPE", scene.keys.base + name) in (is_now, is_now.encode())
 
 

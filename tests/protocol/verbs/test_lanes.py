@@ -68,7 +68,7 @@ def test_admit_keeps_the_first_name_given_to_a_lane_and_rejects_a_name_without_a
         admit = admission.admit(scene.queue, scene.mint(), b"p", group=A, lane_text=text)
         scene.run(admit)
     assert scene.execute("HGETALL", scene.keys.lanes) == {A.encode(): b"a"}
-    with pytest.raises(InvalidInputError, match="lane_text 'a' needs the group"):
+    with pytest.raises(InvalidInputError, match="lane_text 'a' was passed without group"):
         admission.admit(scene.queue, scene.mint(), b"p", lane_text="a")
 
 

@@ -158,7 +158,7 @@ async def test_job_with_an_invalid_id_does_not_block_settling_other_jobs(
         assert not active_jobs
         assert not settler.waiting
         assert settler.settling == 0
-    assert sum("cannot be settled" in record.getMessage() for record in caplog.records) == 4
+    assert sum("could not record the outcome of job" in record.getMessage() for record in caplog.records) == 4
     assert scene.size("schedule") == 2
     assert not scene.size("active")
     assert len(ids) == 4
@@ -180,7 +180,7 @@ async def test_job_with_an_invalid_id_does_not_block_renewing_other_leases(
         assert odd.lost
         for job in claims.jobs:
             await conn.run(jobs.complete(scene.queue, job.id, job.token))
-    assert sum("loses its lease" in record.getMessage() for record in caplog.records) == 1
+    assert sum("will lose its lease" in record.getMessage() for record in caplog.records) == 1
 
 
 async def test_consumer_listens_again_at_once_after_its_wake_connection_is_killed(scene: ConsumerScene) -> None:

@@ -148,7 +148,7 @@ async def test_refused_notice_stays_in_the_outbox_without_blocking_others(
             await box.deliver(conn)
         assert other.row(parent)["state"] == "pending"
         assert box.stuck == outbox(scene) == 5
-        assert sum("stays in the outbox" in record.getMessage() for record in caplog.records) == 5
+        assert sum("outcome to its parent, and will try" in record.getMessage() for record in caplog.records) == 5
         other.raw.execute("DEL", row + ":processed")
         assert await box.deliver(conn) == 5
     assert outbox(scene) == 0

@@ -342,7 +342,7 @@ async def test_failed_parent_lookup_is_logged_and_does_not_block_other_reports(
     scene.raw.execute("DEL", scene.key(f"job:{gone}x"))
     scene.raw.execute("HDEL", scene.key(f"job:{odd}"), "parent")
     assert not parent_deaths
-    messages = [record.getMessage() for record in caplog.records if "cannot report" in record.getMessage()]
+    messages = [record.getMessage() for record in caplog.records if "could not report" in record.getMessage()]
     assert [next(job_id for job_id in (gone + "x", odd, leaf) if job_id in line) for line in messages] == [
         gone + "x",
         odd,

@@ -210,7 +210,7 @@ async def test_cancel_request_reaches_a_job_running_in_a_pool(scene: ConsumerSce
 def test_consumer_rejects_a_metronome_of_another_queue(scene: ConsumerScene) -> None:
     async def main() -> None:
         metronome = Metronome(scene.dial, "other")
-        with pytest.raises(InvalidInputError, match="metronome"):
+        with pytest.raises(InvalidInputError, match="Metronome belongs to queue"):
             Consumer(scene.dial, scene.queue, scene.note, metronome=metronome)
 
     asyncio.run(main())

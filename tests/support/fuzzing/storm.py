@@ -220,7 +220,7 @@ def _waits(breach: Breach) -> bool:
 
     The audit reports it, but the protocol allows it and no invariant is broken.
     """
-    return breach.what.startswith("held for good: ")
+    return breach.what.startswith("held forever: ")
 
 
 def _sanitized(folder: Path) -> dict[str, Any]:

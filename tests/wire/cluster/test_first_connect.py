@@ -60,7 +60,7 @@ def test_wire_6_falls_back_to_scripts_on_a_cluster_and_warns_once(
     url = f"{cluster.url}?wire=6&connect_timeout=48"
     with connect(url) as first, connect(url) as second:
         assert first.wire == second.wire == 4
-    assert caplog.text.count("leave out wire=6") == 1
+    assert caplog.text.count("remove wire=6") == 1
 
 
 def test_url_with_several_hosts_is_rejected_for_a_non_cluster_server(start_server: Callable[..., Server]) -> None:

@@ -92,18 +92,18 @@ async def test_non_call_argument_is_rejected_without_affecting_other_calls(serve
     async with aconnect(server.url) as conn:
         outcomes = [await conn.run_many([*wrong, count(queue)])]
         for value in wrong[:3]:
-            with pytest.raises(InvalidInputError, match=r"run takes a call such as jobs.claim\('mail'\), not "):
+            with pytest.raises(InvalidInputError, match=r"run\(\) takes a call such as jobs.claim\('mail'\), not "):
                 await conn.run(value)
-        with pytest.raises(InvalidInputError, match=r"run_many takes a list of calls .*, not Call: "):
+        with pytest.raises(InvalidInputError, match=r"run_many\(\) takes a list of calls .*, not Call: "):
             await conn.run_many(cast("Any", count(queue)))
-        with pytest.raises(InvalidInputError, match=r"a plan, .* give it to run alone"):
+        with pytest.raises(InvalidInputError, match=r"a plan, .* pass it to run\(\) by itself"):
             conn.submit(wrong[3])
     with connect(server.url) as blocking:
         outcomes.append(blocking.run_many([*wrong, count(queue)]))
         for value in wrong[:3]:
-            with pytest.raises(InvalidInputError, match=r"run takes a call such as jobs.claim\('mail'\), not "):
+            with pytest.raises(InvalidInputError, match=r"run\(\) takes a call such as jobs.claim\('mail'\), not "):
                 blocking.run(value)
-        with pytest.raises(InvalidInputError, match=r"run_many takes a list of calls .*, not str: 'x'"):
+        with pytest.raises(InvalidInputError, match=r"run_many\(\) takes a list of calls .*, not str: 'x'"):
             blocking.run_many(cast("Any", "x"))
     for number, (text, none, function, plan, last) in enumerate(outcomes):
         assert last == 1 + number
@@ -111,7 +111,7 @@ async def test_non_call_argument_is_rejected_without_affecting_other_calls(serve
             assert isinstance(outcome, InvalidInputError)
             assert says in str(outcome)
         assert isinstance(plan, InvalidInputError)
-        assert "give it to run alone" in str(plan)
+        assert "pass it to run() by itself" in str(plan)
 
 
 def test_attribute_error_inside_a_call_is_not_reported_as_invalid_input(server: Server, queue: str) -> None:
@@ -129,7 +129,7 @@ async def test_execute_runs_raw_commands_but_rejects_subscribe_and_multi(server:
             await conn.execute("SUBSCRIBE", "c")
     with connect(server.url) as blocking:
         assert blocking.execute("CONFIG", "GET", "databases") == {b"databases": b"16"}
-        with pytest.raises(InvalidInputError, match="callers share"):
+        with pytest.raises(InvalidInputError, match="shared with other callers"):
             blocking.execute("MULTI")
 
 

@@ -345,7 +345,7 @@ def test_two_running_loops_cannot_share_a_connector(server: Server, queue: str) 
 
     async def main() -> None:
         assert await call() == 1
-        with pytest.raises(EchoMQError, match="another event loop"):
+        with pytest.raises(EchoMQError, match="another running event loop"):
             await asyncio.to_thread(asyncio.run, call())
         assert await call() == 2
         await conn.close()

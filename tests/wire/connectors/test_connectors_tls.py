@@ -119,7 +119,7 @@ def test_custom_ssl_context_is_used(secured: Secured) -> None:
 
 def test_tls_url_for_a_plain_server_raises_with_a_tls_hint(start_server: Callable[..., Server]) -> None:
     plain = start_server(tcp=True)
-    fails(plain.tcp_url.replace("valkey://", "valkeys://"), "does it speak TLS?", timeout=2)
+    fails(plain.tcp_url.replace("valkey://", "valkeys://"), "does the server use TLS?", timeout=2)
 
 
 def works(url: str) -> None:
@@ -189,9 +189,9 @@ def test_primary_announced_by_ip_may_use_a_certificate_for_the_sentinel_host(
 
 def test_plain_url_for_a_tls_port_suggests_the_tls_scheme(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("echomq.wire.handshake._answer_without_tls", set())  # an earlier test may have had the port
-    fails(f"redis://127.0.0.1:{secured.port}", "if it takes only TLS, begin the URL with valkeys:// or rediss://")
+    fails(f"redis://127.0.0.1:{secured.port}", "if the server requires TLS, begin the URL with valkeys:// or rediss://")
     with socket.create_server(("127.0.0.1", 0)) as silent:  # as some providers' proxies are
-        fails(f"redis://127.0.0.1:{silent.getsockname()[1]}", "(no answer); if it takes only TLS", timeout=0.2)
+        fails(f"redis://127.0.0.1:{silent.getsockname()[1]}", "(no answer); if the server requires TLS", timeout=0.2)
 
 
 def test_tls_works_when_gevent_patches_after_the_first_connection(secured: Secured, queue: str) -> None:

@@ -200,7 +200,7 @@ async def test_down_node_delays_or_fails_only_its_own_calls(start_cluster: Start
             assert isinstance(failed, DisconnectedError)
             assert (failed.sent, answer) == (False, 0)
             assert home.address in str(failed)
-            assert "away since" in str(failed)
+            assert "unavailable since" in str(failed)
         waiting = [run(send(queue)) for run in runs]
     assert all(isinstance(error, EchoMQError) for (error,) in await asyncio.gather(*waiting))  # closing ends the wait
 

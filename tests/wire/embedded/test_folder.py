@@ -87,7 +87,9 @@ def test_tilde_expands_to_the_home_directory(monkeypatch: pytest.MonkeyPatch, tm
 
 def test_error_names_the_unknown_user(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ECHOMQ_HOME", "~nosuch/x")
-    with pytest.raises(EmbeddedServerError, match=r"the folder is ~nosuch/x, and ~nosuch has no home directory here"):
+    with pytest.raises(
+        EmbeddedServerError, match=r"the folder is ~nosuch/x, but ~nosuch has no home directory on this machine"
+    ):
         find_home()
 
 
@@ -100,14 +102,14 @@ def test_symlink_loop_error_names_the_folder(project: Path) -> None:
 
 def test_bytes_path_is_rejected() -> None:
     wrong: Any = b"home"
-    with pytest.raises(EmbeddedServerError, match="text or a Path, not bytes"):
+    with pytest.raises(EmbeddedServerError, match="a string or a Path, not bytes"):
         find_home(wrong)
 
 
 def test_deleted_working_directory_raises_a_clear_error(project: Path) -> None:
     here = Path.cwd()
     here.rmdir()
-    with pytest.raises(EmbeddedServerError, match="working directory is gone"):
+    with pytest.raises(EmbeddedServerError, match="working directory no longer exists"):
         find_home()
     os.chdir(project)
 
@@ -139,7 +141,7 @@ def test_custom_folder_keeps_its_mode_and_is_rejected_if_writable_by_others(tmp_
     open_folder(shared)
     assert stat.S_IMODE(shared.stat().st_mode) == 0o755
     shared.chmod(0o777)
-    with pytest.raises(EmbeddedServerError, match=r"others may write .*mode 777.*chmod go-w"):
+    with pytest.raises(EmbeddedServerError, match=r"other users can write .*mode 777.*chmod go-w"):
         open_folder(shared)
 
 
@@ -147,7 +149,7 @@ def test_file_in_place_of_the_folder_raises_a_clear_error(tmp_path: Path) -> Non
     (tmp_path / "file").touch()
     for home in (tmp_path / "file", tmp_path / "file" / "below"):
         source = EmbeddedSource(home)
-        with pytest.raises(EmbeddedServerError, match=r"/file.*a file stands where a folder is needed.*ECHOMQ_HOME"):
+        with pytest.raises(EmbeddedServerError, match=r"/file.*that path is a file, not a folder.*ECHOMQ_HOME"):
             source.prepare()
         source.release()
 
@@ -157,13 +159,13 @@ def test_folder_owned_by_another_user_is_rejected(tmp_path: Path) -> None:
     home = tmp_path / "theirs"
     home.mkdir()
     os.chown(home, 65534, 65534)
-    with pytest.raises(EmbeddedServerError, match=r"belongs to user 65534, and this process is user 0"):
+    with pytest.raises(EmbeddedServerError, match=r"belongs to user 65534, but this process runs as user 0"):
         EmbeddedSource(home).prepare()
 
 
 @pytest.mark.usefixtures("other_user")
 def test_permission_denied_on_creation_suggests_echomq_home() -> None:
-    with pytest.raises(EmbeddedServerError, match=r"Permission denied.*this user may write.*ECHOMQ_HOME"):
+    with pytest.raises(EmbeddedServerError, match=r"Permission denied.*writable for this user.*ECHOMQ_HOME"):
         open_folder(Path("/usr/share/echomq-test"))
 
 
@@ -211,7 +213,7 @@ def test_socket_directory_that_is_not_private_is_rejected(
         place.chmod(0o755)
     else:
         place.touch()
-    with pytest.raises(EmbeddedServerError, match=r"too long for a socket.*not a directory of this user's alone"):
+    with pytest.raises(EmbeddedServerError, match=r"too long for a socket.*not a directory private to this user"):
         open_folder(tmp_path / ("d" * 120))
 
 
@@ -219,5 +221,5 @@ def test_failure_to_create_the_socket_directory_suggests_a_shorter_path(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(folder, "SHORT_ROOT", str(tmp_path / "missing"))
-    with pytest.raises(EmbeddedServerError, match=r"too long for a socket.*cannot be made.*shorter path"):
+    with pytest.raises(EmbeddedServerError, match=r"too long for a socket.*could not be created.*shorter path"):
         open_folder(tmp_path / ("d" * 120))

@@ -123,7 +123,7 @@ def test_outdated_server_on_path_is_rejected_with_its_version(tmp_path: Path, mo
 
 @pytest.mark.parametrize(
     ("name", "words"),
-    [("missing", "is no file"), ("true", "not a server that runs here"), (".", "is no file")],
+    [("missing", "is not a file"), ("true", "not a server that can run on this machine"), (".", "is not a file")],
 )
 def test_echomq_server_bin_that_is_not_a_server_is_rejected(
     name: str, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -138,7 +138,7 @@ def test_echomq_server_bin_that_is_not_a_server_is_rejected(
 def test_non_executable_server_error_suggests_chmod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     place = program(tmp_path / "valkey server", mode=0o644)
     monkeypatch.setenv("ECHOMQ_SERVER_BIN", str(place))
-    with pytest.raises(EmbeddedServerError, match=r"may not be executed; run `chmod a\+x '.*valkey server'`"):
+    with pytest.raises(EmbeddedServerError, match=r"is not executable; run `chmod a\+x '.*valkey server'`"):
         find_binary()
 
 

@@ -163,10 +163,12 @@ exec "{find_binary()}" "$@"
     slow.chmod(0o755)
     monkeypatch.setenv("ECHOMQ_SERVER_BIN", str(slow))
     starter, other = EmbeddedSource(home, start_s=0.2), EmbeddedSource(home, start_s=0.2)
-    with pytest.raises(EmbeddedServerError, match=r"this machine may be very busy; it goes on, try again"):
+    with pytest.raises(
+        EmbeddedServerError, match=r"this machine may be very busy; the server is still starting, so try again"
+    ):
         starter.prepare()
     pid_of(home, server_supervisor.SUPERVISOR_PID)
-    with pytest.raises(EmbeddedServerError, match=r"supervisor \d+ is here .* try again"):
+    with pytest.raises(EmbeddedServerError, match=r"supervisor \d+ is running, .* try again"):
         other.prepare()
     gate.touch()
     patient = EmbeddedSource(home)
@@ -180,7 +182,7 @@ def test_frozen_server_raises_a_does_not_answer_error(home: Path, source: Embedd
     pid = server_pid(home)
     os.kill(pid, signal.SIGSTOP)
     try:
-        with pytest.raises(EmbeddedServerError, match="takes connections and does not answer"):
+        with pytest.raises(EmbeddedServerError, match="accepts connections but does not answer"):
             EmbeddedSource(home, start_s=0.2).prepare()
     finally:
         os.kill(pid, signal.SIGCONT)
@@ -224,7 +226,7 @@ def test_corrupt_base_file_error_suggests_moving_the_data_aside(home: Path) -> N
     file = _filled(home, rewrite=True)
     base = next(file.parent.glob("*.base.aof"))
     base.write_bytes(b"garbage" + base.read_bytes()[7:])
-    with pytest.raises(EmbeddedServerError, match=r"(?s)its log says.*move .*data aside to begin anew"):
+    with pytest.raises(EmbeddedServerError, match=r"(?s)its log says.*move .*data aside to start with no data"):
         EmbeddedSource(home).prepare()
 
 
@@ -247,7 +249,7 @@ def test_error_suggests_another_machine_if_the_folder_is_locked_but_no_server_an
         with pytest.raises(EmbeddedServerError, match="another machine or container"):
             source.prepare()
         (home / "supervisor.pid").write_text("123\nelsewhere\n")
-        with pytest.raises(EmbeddedServerError, match=r"supervisor 123 runs on 'elsewhere' and this is"):
+        with pytest.raises(EmbeddedServerError, match=r"supervisor 123 on host 'elsewhere', but this host is"):
             source.prepare()
         source.release()
 

@@ -83,8 +83,8 @@ def test_server_that_rejects_the_module_restarts_without_it_and_warns(
         assert conn.wire == 4
         assert conn.execute("PING") == b"PONG"
     [warning] = [each.message for each in caplog.records if each.levelno >= logging.WARNING]
-    assert "does not take the native module" in warning
-    assert "runs without it, by scripts" in warning
+    assert "could not load the native module" in warning
+    assert "EchoMQ will use scripts instead" in warning
     assert starts(home) == 2
 
 
@@ -149,6 +149,6 @@ def test_foreground_server_runs_without_a_module_that_fails_to_load(home: Path, 
         finally:
             process.kill()
     assert process.returncode == 0, err
-    assert "does not take the native module" in out
+    assert "could not load the native module" in out
     assert out.splitlines()[-1] == "server stopped"
     assert is_gone(home)

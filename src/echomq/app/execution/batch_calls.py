@@ -72,7 +72,11 @@ class LocalCalls:
             try:
                 member.run = _with_fresh_arguments(member.run, member.child_results)
             except EnvelopeError as error:
-                log.warning("%s is handed back, since it cannot be decoded again: %s", member.run.claimed.id, error)
+                log.warning(
+                    "handing back job %s, because its arguments could not be decoded again: %s",
+                    member.run.claimed.id,
+                    error,
+                )
                 return RELEASED
         return self._rules.check_again(member.run, member.token, was_called=member.was_called)
 
@@ -174,7 +178,14 @@ class _Call:
         task.add_done_callback(returned)
         abandoned_tasks.keep_alive(task)
         running = counted(timed_out.count, "such call is", "such calls are")
-        log.error("a call of %s goes on past its time, in a thread that nothing can stop; %s left", name, running)
+        log.error(
+            "a call of %s goes on past its time, in a thread that nothing can stop; %s still running after timing out",
+            name,
+            running,
+        )
         if timed_out.hold_every_slot:
-            log.error("no job of a batch function is claimed until such a call returns or the process is restarted")
+            log.error(
+                "the worker will claim no jobs for batch functions until a timed-out call returns or the process is "
+                "restarted"
+            )
         return TimeoutError(f"not done after {self._timeout_ms} ms; {timeouts.STILL_IN_THREAD}")

@@ -184,7 +184,11 @@ class RunningBatch:
         # Otherwise the same batch could go from worker to worker, and leave each one stuck without making progress.
         last_call = [remaining.pop(0)] if was_halved and len(remaining) == len(self._members) else []
         if remaining:
-            log.warning("the worker is stuck, so it hands back %s of %s", counted(len(remaining), "job"), self._name)
+            log.warning(
+                "the worker is stuck, so it is handing back %s of the batch function %s",
+                counted(len(remaining), "job"),
+                self._name,
+            )
         for member in remaining:
             member.refuse(RELEASED)
         await self._call(last_call)

@@ -129,7 +129,11 @@ class CallbackFactory:
         except (msgspec.ValidationError, InvalidInputError, TypeError) as error:
             return Bury(f"the options of this callback cannot be read: {error}")
         except EchoMQError as error:
-            log.warning("%s: its queue does not take this callback now: %s", claimed.id, one_line(error))
+            log.warning(
+                "could not forward the callback job %s to its queue, and will try again: %s",
+                claimed.id,
+                one_line(error),
+            )
             return Later(_FORWARD_RETRY_MS, yield_time=True)
         return Forwarded()
 
@@ -152,7 +156,7 @@ class CallbackFactory:
         except Exception as error:  # noqa: BLE001  (a codec may raise anything)
             # Leave out the error's own text, which may quote the arguments.
             why = reason_without_value(error.__cause__ if isinstance(error.__cause__, Exception) else error)
-            log.error("%s: %s cannot be enqueued as its callback: %s", record.id, one_line(name), why)
+            log.error("job %s: could not enqueue its callback %s: %s", record.id, one_line(name), why)
             return None
 
     def _build_callback(self, name: str, given: Any, record: Success | Failure) -> Callback:

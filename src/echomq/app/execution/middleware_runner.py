@@ -106,7 +106,7 @@ class MiddlewareRunner:
                 except asyncio.CancelledError:
                     # The worker's grace period is over, or a cancel request arrived after the function ended. Either
                     # way, the job's outcome does not change.
-                    log.warning("%s: the hooks after the job are cut short", self._job.id)
+                    log.warning("job %s: interrupted the hooks that run after the job", self._job.id)
                     cut_short = True
                 except BaseException as other:  # noqa: BLE001  (whatever a hook raises, the verdict stays)
                     self._log_hook_error(hook, other)
@@ -185,7 +185,12 @@ class MiddlewareRunner:
             await_on_loop(self._loop, value)
 
     def _log_hook_error(self, hook: Hook, error: BaseException) -> None:
-        log.error("%s: the hook %s raised; the job stays as it is", self._job.id, _name(hook), exc_info=error)
+        log.error(
+            "job %s: the hook %s raised an exception, which does not change the job's outcome",
+            self._job.id,
+            _name(hook),
+            exc_info=error,
+        )
 
 
 def _context_manager_from(hook: Hook, job: JobContext, exit_name: str) -> Any:

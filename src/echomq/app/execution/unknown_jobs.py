@@ -10,6 +10,8 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
+from echomq.app.app import App
+from echomq.app.processes.app_loader import TARGETS
 from echomq.protocol.backoff import Exponential, delay_ms
 
 PATIENCE_S: Final = 300.0
@@ -23,6 +25,13 @@ _MAX_REMEMBERED: Final = 10_000
 
 IMPORTERS: Final[list[Callable[[str], None]]] = []
 """Functions, registered by frameworks, that try to import a job's module by job name before it counts as unknown."""
+
+
+def where_to_list_modules(mq: App) -> str:
+    """Return the phrase that tells a user where to name the modules that the app's workers must import."""
+    if TARGETS.get(mq) == "echomq.django:mq":
+        return "in `imports` in the backend's OPTIONS in the TASKS setting"
+    return "in EchoMQ(imports=[...]) or with --import"
 
 
 class UnknownJobs:

@@ -155,7 +155,7 @@ class Place:
     def _on_exit(self, process: JobProcess, code: int) -> None:
         if process is self.process and self.task is None and not self.has_job:
             if not process.is_killed:
-                log.warning("%s exited with %s while it was idle", self._name, exit_text(code))
+                log.warning("%s ended with %s while it was idle", self._name, exit_text(code))
                 self._back_off()
             self.retire()
             self._on_change(self)

@@ -178,7 +178,7 @@ class JobProcess:
                     outcome = await self._outcome()
         finally:
             if outcome is None:
-                self.kill("its job does not end when told to")
+                self.kill("its job did not stop when it was cancelled")
         return outcome
 
     async def end(self, limit_s: float) -> None:
@@ -186,17 +186,17 @@ class JobProcess:
         try:
             self._send("end")
             await asyncio.wait((self.exited,), timeout=limit_s)
-            self.kill(f"its shutdown hooks and atexit functions have had {limit_s:g} s")
+            self.kill(f"its shutdown hooks and atexit functions did not finish within {limit_s:g} s")
         finally:
-            self.kill("its worker cannot wait for it")
+            self.kill("the worker could not wait for it to exit")
 
     def kill(self, why: str | None = None) -> None:
         """Kill the process and its subprocesses. `why` is logged; omit it if the job's outcome gives the reason."""
         kills = not self.is_killed and self._tree.kill()
         self.is_killed = True
         if kills and why is not None:
-            job = "" if self.job is None else f", which runs {self.job},"
-            log.warning("job process %d%s is killed: %s", self._process.pid, job, why)
+            job = "" if self.job is None else f", which was running {self.job}"
+            log.warning("killed job process %d%s: %s", self._process.pid, job, why)
         self._cancels.socket.close()
         if self._transport is not None:
             self._transport.abort()

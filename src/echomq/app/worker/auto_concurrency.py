@@ -241,7 +241,8 @@ class AutoConcurrency:
     def _must_measure_again(self, reading: Reading) -> bool:
         """Whether to return to the minimum number of slots and measure the usual run times again.
 
-        The answer is no while the worker keeps up with its jobs, since fewer slots would make them late.
+        At the end of a period, it does so only if jobs were waiting most of the time. It also does so once no job has
+        waited, and fewer than the minimum have run at once, for `_IDLE_S`.
         """
         if self._usual_until is None:
             return False

@@ -86,7 +86,9 @@ class AutoSlots:
             self._rule.completed(run.job.name, now - active.claimed_at, now)
         elif outcome in _FAILURES and self._rule.failed(now - active.claimed_at, now, is_dead=_dies(active)):
             self._review()
-            log.info("jobs fail or snooze more often than usual: it now runs %d at once", self._rule.slots)
+            log.info(
+                "jobs fail or snooze more often than usual, so the worker will now run %d at once", self._rule.slots
+            )
         if now >= self._review_at:
             self._review()
 
@@ -109,7 +111,7 @@ class AutoSlots:
         self._timer_lateness.measure()
         self._rule.review(reading)
         if (count := self._rule.slots) != self._shared.slots:
-            log.debug("it now runs %d jobs at once", count)
+            log.debug("the worker will now run %d jobs at once", count)
             self._shared.slots = count
             if self._shared.reserved is not None:
                 self._shared.reserved.resize(count)

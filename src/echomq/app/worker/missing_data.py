@@ -1,4 +1,4 @@
-"""Logs an error if a worker's server has lost its data, or if one of the worker's queues is an incomplete copy."""
+"""Logs why jobs may be missing: the server has lost its data, its folder is new, or a queue is an incomplete copy."""
 
 from __future__ import annotations
 
@@ -6,13 +6,18 @@ import asyncio
 import logging
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, cast
 
+from echomq.app.app import App
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.verbs import copying, workers
 from echomq.protocol.views.queue_view import copy_warning
 from echomq.runtime.consumer.consumer import Consumer
 from echomq.wire import AsyncConnector
+
+if TYPE_CHECKING:
+    from echomq.wire.embedded import EmbeddedSource
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -55,6 +60,24 @@ class DataWatch:
     def _on_first_read(self, reply: asyncio.Future[str]) -> None:
         if not reply.cancelled() and reply.exception() is None:
             self._data_id = reply.result()
+
+
+def missing_folder(mq: App) -> Path | None:
+    """Return the embedded server's folder if the app uses one that does not exist yet, so connecting will create it."""
+    server = mq.backend.connections.server
+    if server.target is not None or mq.backend.test is not None:
+        return None
+    source = cast("EmbeddedSource", server.source())
+    return source.home if source.is_missing else None
+
+
+def report_new_folder(home: Path) -> None:
+    """Log that the worker has created its data folder, which is a mistake if its jobs were sent to another one."""
+    log.info(
+        "created a new, empty data folder at %s; if you expected jobs to be waiting, start the worker in the sender's "
+        "working directory, or set ECHOMQ_HOME (or the app's home=) to the sender's data folder",
+        home,
+    )
 
 
 def _report_copy(queue: str, is_incomplete: asyncio.Future[bool]) -> None:

@@ -43,9 +43,9 @@ def check_can_run_loop() -> None:
     except RuntimeError:
         return
     raise RuntimeError(
-        "run() cannot be used where an event loop is running, as in a notebook: write "
-        "`await Worker(mq, burst=True).serve()` to run the jobs that wait, `await Worker(mq).serve()` to serve until "
-        "stopped, or `task = asyncio.create_task(Worker(mq).serve())` to serve in the background"
+        "run() cannot be used while an event loop is running, as in a notebook: write `await Worker(mq, "
+        "burst=True).serve()` to run the waiting jobs, `await Worker(mq).serve()` to serve until stopped, or `task = "
+        "asyncio.create_task(Worker(mq).serve())` to serve in the background"
     )
 
 
@@ -158,11 +158,16 @@ def run_until(
             fork_guard.end_if_forked(forks)
             if end.done() or not started():
                 raise
-            log.error("a task that a job has started raised %s; the worker goes on", type(error).__name__)
+            log.error(
+                "an asyncio task that a job started raised %s; the worker will keep running", type(error).__name__
+            )
         except Exception as error:
             if end.done() or not started() or not _is_from_signal_handler(error):
                 raise
-            log.exception("a signal handler raised outside its job; the worker goes on (use process=True for alarms)")
+            log.exception(
+                "a job's signal handler raised an exception outside that job; the worker will keep running (use "
+                "process=True for jobs that set alarms)"
+            )
         else:
             return
 
@@ -214,7 +219,7 @@ def limit_wait_for_threads() -> None:
             if not thread.daemon and thread is not threading.main_thread()
         ]
         if names:
-            log.warning("process %d ends without waiting for its threads %s", os.getpid(), ", ".join(names))
+            log.warning("process %d is exiting without waiting for these threads: %s", os.getpid(), ", ".join(names))
             run_exit_functions()
             end_process()
 
@@ -238,7 +243,7 @@ def _do_not_wait_for_children() -> None:
     def terminate() -> None:
         for child in sys.modules["multiprocessing"].active_children():
             if not child.daemon:
-                log.warning("process %d (%s) is terminated, because its parent ends", child.pid, child.name)
+                log.warning("terminating process %d (%s), because its parent is exiting", child.pid, child.name)
                 child.terminate()
 
     if (util := sys.modules.get("multiprocessing.util")) is not None:

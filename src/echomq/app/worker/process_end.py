@@ -48,7 +48,7 @@ class ProcessEnd:
         """
         if not (is_running or _is_an_executor_busy()):
             return False
-        log.info("job %s may still be running, so it is handed back when this process ends", active.job.id)
+        log.info("job %s may still be running, so it will be handed back when this process exits", active.job.id)
         self._held = held
         held.add(queue, active)
         return True
@@ -56,7 +56,7 @@ class ProcessEnd:
     def in_order(self) -> NoReturn:
         """Run the `atexit` functions, then end the process. Safe in any thread."""
         self._in_order.acquire()
-        call_after(self._limit_s, partial(self.now, f"atexit has had {self._limit_s:g} s"))
+        call_after(self._limit_s, partial(self.now, f"the atexit functions did not finish within {self._limit_s:g} s"))
         own_process.run_exit_functions()
         self.now()
 
@@ -66,7 +66,7 @@ class ProcessEnd:
         The hook may be waiting for a resource that a stuck thread holds.
         """
         if self._restart() is not None and not self._in_order.locked():
-            log.warning("the grace period is over: %s is cut short", self._describe_unfinished())
+            log.warning("the grace period is over; no longer waiting for %s", self._describe_unfinished())
             self.in_order()
 
     def now(self, why: str | None = None) -> NoReturn:
@@ -77,8 +77,8 @@ class ProcessEnd:
 
         def write_log() -> None:
             if why is not None:
-                jobs = "and hands back the jobs that still run" if held else "with no active jobs"
-                log.warning("%s: it ends, %s; %s is cut short", why, jobs, self._describe_unfinished())
+                jobs = "and handing back the jobs that are still running" if held else "with no active jobs"
+                log.warning("%s; exiting %s, without waiting for %s", why, jobs, self._describe_unfinished())
             for queue, active in held:
                 self._job_log.told(queue, active, None)
 
@@ -92,7 +92,7 @@ class ProcessEnd:
             for called, caller in pairwise(stack):
                 if caller is own_process.run_exit_functions.__code__:
                     return f"the atexit function {called.co_qualname}"
-        return self._lifespan.closing or "what it was doing"
+        return self._lifespan.closing or "unfinished work"
 
 
 def _is_an_executor_busy() -> bool:

@@ -28,4 +28,4 @@ async def scan_for_queues(factory: ConnectionFactory, data_watch: DataWatch) -> 
                     await conn.run(queue_index.scan_if_due(INTERVAL_MS))
                     await asyncio.sleep(INTERVAL_MS / 1_000)  # until the next scan is due
         except EchoMQError as error:
-            log.debug("the scan for unlisted queues will be tried again: %s", error)
+            log.debug("could not scan for unlisted queues, and will try again: %s", error)

@@ -10,7 +10,7 @@ from typing import Any, Final, Literal, TypeAlias, cast
 
 from echomq.app.app import App
 from echomq.app.did_you_mean import nearest
-from echomq.app.execution.unknown_jobs import IMPORTERS
+from echomq.app.execution.unknown_jobs import IMPORTERS, where_to_list_modules
 from echomq.app.payload.encoding import envelope_head, name_in
 from echomq.app.worker.concurrency_option import MAX_CONCURRENCY
 from echomq.identity.errors import InvalidInputError
@@ -32,8 +32,8 @@ def weights_of(mq: App, wanted: Queues | None, order: Order) -> dict[str, int]:
     known = mq.queues
     if not mq.jobs and not (IMPORTERS and known):  # a framework's importer may load jobs on demand
         raise InvalidInputError(
-            "this EchoMQ has no jobs yet: decorate a function with @mq.job, and name its module in "
-            "EchoMQ(imports=[...]) or with --import"
+            "this EchoMQ has no jobs yet: decorate a function with @mq.job, and name its module "
+            f"{where_to_list_modules(mq)}"
         )
     if wanted is None and order == "strict":
         raise InvalidInputError(

@@ -94,7 +94,7 @@ class ScheduleWatch:
                 async with asyncio.timeout(seconds if self._conn.is_cluster else None):
                     return await self._conn.run(call)
             self._silent.add(call.slot)
-        raise WireError(f"{call.verb} {call.subject}: its primary does not answer")
+        raise WireError(f"{call.verb} {call.subject}: the queue's primary did not answer")
 
     async def run_each(self, plans: Iterable[Plan[T]]) -> list[T | BaseException]:
         """Run plans concurrently. Return each plan's result, or its server or connection error."""
@@ -115,7 +115,7 @@ class ScheduleWatch:
                 self._silent.clear()
                 went_well = await self.round()
         except Exception:
-            log.exception("the declared schedules cannot be brought up to date")
+            log.exception("could not update the declared schedules")
         await self.close()
 
     async def round(self) -> bool:
@@ -145,7 +145,7 @@ class ScheduleWatch:
         for error in errors:
             if type(error) not in self._logged and (sync.unstarted or isinstance(error, ServerError)):
                 self._logged.add(type(error))
-                log.error("the declared schedules were not brought up to date: %s; it keeps trying", error)
+                log.error("could not update the declared schedules: %s; the worker will keep trying", error)
         return Finding.LOST not in sync.findings.values() and not any(isinstance(error, WireError) for error in errors)
 
     async def _search(self) -> None:

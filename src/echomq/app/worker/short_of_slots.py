@@ -47,9 +47,9 @@ async def watch_slots(full: Callable[[], Consumers], concurrency: int) -> None:
             factor = min(int(2 * _MOSTLY_IDLE / max(load, 0.01)), _MAX_FACTOR)
             most = advised_max(concurrency, concurrency * factor)
             log.warning(
-                "jobs of %s have waited for over %g s while this worker's slots were all busy and it used %.0f%% of a "
-                "processor: use --concurrency auto:%d, or try --concurrency %d instead of %d, if what the jobs wait "
-                "for can take that many at once from every worker",
+                "jobs in queue %s have waited for over %g s while this worker's slots were all busy and it used only "
+                "%.0f%% of a CPU: use --concurrency auto:%d, or try --concurrency %d instead of %d, if the services "
+                "that the jobs call can handle that many at once from every worker",
                 queue,
                 PATIENCE_S,
                 load * 100,

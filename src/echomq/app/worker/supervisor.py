@@ -90,7 +90,10 @@ class Supervisor:
             Worker(app, **options)  # validate the options before starting any process
         self._reload = flag("reload", reload)
         if reload and options.get("burst"):
-            raise InvalidInputError("a burst ends when nothing is left and `reload` never ends: leave one of them out")
+            raise InvalidInputError(
+                "burst and reload cannot be combined, because a burst exits when no jobs are left and reload keeps "
+                "running: remove one of them"
+            )
         count = usable_cpus() if processes is None else processes
         self._places = [
             _SupervisedWorker(n) for n in range(1, integer("processes", count, least=1, most=MAX_PROCESSES) + 1)
@@ -135,7 +138,7 @@ class Supervisor:
             raise self._startup_error
         if self._killed:
             killed = counted(len(self._killed), "worker was", "workers were")
-            raise EchoMQError(f"{killed} killed for not ending within the grace period")
+            raise EchoMQError(f"{killed} killed for not exiting within the grace period")
 
     def stop(self) -> None:
         """Stop the workers gracefully, or at once on a second call. Safe in any thread and in signal handlers."""
@@ -177,8 +180,8 @@ class Supervisor:
         took_s = time.monotonic() - child.began
         place.due_at = child.began + 2 * took_s
         log.warning(
-            "worker %d (process %d) is still starting after %.0f s, and has not begun to serve: it waits in an import, "
-            "a startup hook or a dependency, or for the server. If it hangs, kill that process, and it is replaced",
+            "worker %d (process %d) is still starting after %.0f s: it is waiting for an import, a startup hook, a "
+            "dependency or the server. If it is stuck, kill that process, and the supervisor will replace it",
             place.number,
             child.process.pid,
             took_s,
@@ -187,11 +190,15 @@ class Supervisor:
     def _force_end(self, place: _SupervisedWorker, child: _Child) -> None:
         self._killed.add(child)
         if child.stopping_at_once:
-            log.error("worker %d (process %d) does not end: it is killed", place.number, child.process.pid)
+            log.error("worker %d (process %d) did not exit in time; killing it", place.number, child.process.pid)
             child.process.kill()
         else:
             # Ask before killing, so that the worker can hand back its jobs and log what it was waiting for.
-            log.error("worker %d (process %d) does not end: it is told to end at once", place.number, child.process.pid)
+            log.error(
+                "worker %d (process %d) did not exit in time; telling it to stop at once",
+                place.number,
+                child.process.pid,
+            )
             self._send_stop_now(place, _OVERDUE_S)
 
     def _launch(self, place: _SupervisedWorker) -> None:
@@ -200,7 +207,7 @@ class Supervisor:
         try:
             process, end = start(main, label, signal.SIGTERM)
         except OSError as error:
-            self._restart_later(place, f"cannot be started: {error}")
+            self._restart_later(place, f"could not be started: {error}")
             return
         child = place.child = _Child(process, ProcessLink(end))
         place.due_at = child.began + _SLOW_START_S
@@ -271,15 +278,15 @@ class Supervisor:
         lived_s = time.monotonic() - child.began
         how = f"ended with {exit_text(code)} after {lived_s:.1f} s"
         if place in self._retiring:
-            log.info("worker %d (process %d) %s, and is replaced already", place.number, child.process.pid, how)
+            log.info("worker %d (process %d) %s, and has already been replaced", place.number, child.process.pid, how)
             self._on_retired(place)
         elif self._stopping:
             log.info("worker %d (process %d) %s", place.number, child.process.pid, how)
             place.done = True
         elif child.recycled_after == 0:
-            self._restart_later(place, "has more memory than it may have, before its first job")
+            self._restart_later(place, "exceeded its memory limit before its first job")
         elif child.stopping or child.recycled_after:
-            log.info("worker %d (process %d) %s, and is replaced", place.number, child.process.pid, how)
+            log.info("worker %d (process %d) %s; replacing it", place.number, child.process.pid, how)
             self._launch(place)
         elif child.refusal is not None and not child.served:
             self._on_startup_failure(place, *child.refusal)
@@ -295,9 +302,9 @@ class Supervisor:
 
     def _on_startup_failure(self, place: _SupervisedWorker, text: str, code: int) -> None:
         if self._reload:
-            log.error("%s; waiting for a change", text)
+            log.error("%s; waiting for a source file to change", text)
         elif self._served:
-            self._restart_later(place, f"cannot begin: {text}")
+            self._restart_later(place, f"failed to start: {text}")
         else:
             self._startup_error = InvalidInputError(text) if code == 2 else EchoMQError(text)
             self._stopping = True
@@ -308,17 +315,19 @@ class Supervisor:
         place.failures += 1
         wait_ms = delay_ms(_RESTART_BACKOFF, place.failures)
         times = f", {place.failures} times in a row" if place.failures > 1 else ""
-        log.error("worker %d %s%s; another one is started in %d ms", place.number, why, times, wait_ms)
+        log.error("worker %d %s%s; starting a replacement in %d ms", place.number, why, times, wait_ms)
         place.due_at = time.monotonic() + wait_ms / 1_000
 
     # Methods that handle requests to stop, reload or replace the workers
 
     def _stop(self) -> None:
         if self._stopping:
-            log.warning("told to stop again: the workers hand back their active jobs")
+            log.warning("received a second stop request: the workers will hand back their active jobs")
         else:
             log.info(
-                "told to stop: the workers claim no more, and have %g s to finish their active jobs", self._grace_s
+                "received a stop request: the workers will claim no more jobs, and have %g s to finish their active "
+                "ones",
+                self._grace_s,
             )
         at_once, self._stopping = self._stopping, True
         for place in self._all_places():
@@ -347,7 +356,7 @@ class Supervisor:
     def _on_files_changed(self, names: list[str]) -> None:
         if self._stopping:
             return
-        log.info("%s changed: the workers are started anew", ", ".join(names))
+        log.info("%s changed; restarting the workers", ", ".join(names))
         for place in self._all_places() if self._served else self._places[:1]:
             place.failures = 0
             if place.child is None:
@@ -357,7 +366,7 @@ class Supervisor:
 
     def _replace_all(self) -> None:
         if not self._stopping:
-            log.info("SIGHUP: the workers are replaced, one after another")
+            log.info("received SIGHUP: replacing the workers one at a time")
             self._to_replace = deque(place for place in self._places if place.child is not None)
             self._replace_next()
 
@@ -408,11 +417,13 @@ def _address(app: App | Address | str) -> Address:
     if isinstance(app, str):
         return Address(app)
     if not isinstance(app, App):
-        raise InvalidInputError(f"a supervisor takes an EchoMQ, MODULE:OBJECT as text, or an Address, not {app!r:.200}")
+        raise InvalidInputError(
+            f"Supervisor's app must be an EchoMQ, a 'MODULE:OBJECT' string or an Address, not {app!r:.200}"
+        )
     if (address := address_of(app)) is not None:
         return address
     raise InvalidInputError(
-        "the workers of a supervisor find an EchoMQ only as a global of a module: give this one a name there"
+        "a supervisor's workers must be able to import the app: assign this EchoMQ to a global variable of a module"
     )
 
 
@@ -468,5 +479,8 @@ class _SupervisorListener(threading.Thread):
         if self.worker is None or not self.worker.consumers:
             os._exit(0)  # no job is active yet
         if at_once:
-            log.warning("process %d was told to stop at once: its atexit functions are cut short", os.getpid())
+            log.warning(
+                "process %d was told to stop at once, and is exiting without waiting for its atexit functions",
+                os.getpid(),
+            )
             os._exit(0)

@@ -106,7 +106,9 @@ def admit(
     If another job in the queue has the same `own_id`, and still has a row or a result, that job is returned.
     """
     if lane_text and group is None:
-        raise InvalidInputError(f"lane_text {lane_text!r:.200} needs the group that it names")
+        raise InvalidInputError(
+            f"lane_text {lane_text!r:.200} was passed without group, the id of the lane that it names"
+        )
     options = options_of(
         at_ms=at_ms, delay_ms=delay_ms, group=group, lane_text=lane_text, dedup=dedup, own_id=own_id, priority=priority
     )
@@ -133,7 +135,7 @@ def options_of(
         options["priority"] = str(priority_of("priority", priority))
     if own_id is not None:
         if dedup is not None:
-            raise InvalidInputError("a job has an own id or a deduplication key, not both: leave one out")
+            raise InvalidInputError("a job cannot have both an own id and a deduplication key: remove one of them")
         options["own_id"] = check_own_id("own_id", own_id)
     if dedup is not None:
         key = new_name("deduplication key", dedup.key, MAX_KEY)
@@ -236,7 +238,7 @@ def sharer_in(reply: Reply) -> str | None:
 
 def name_id(error: WireError, what: str, job_id: str) -> None:
     """Add a note with the job's id to the error of an unanswered enqueue, so that the user can look the job up."""
-    error.add_note(f"{what} has the id {job_id}: its state there tells whether it was admitted")
+    error.add_note(f"{what} has the id {job_id}: look up that id to see whether the server received it")
 
 
 def fresh_ids(what: str, mint: Callable[[], str]) -> Iterator[str]:
@@ -244,7 +246,8 @@ def fresh_ids(what: str, mint: Callable[[], str]) -> Iterator[str]:
     for _ in range(_MAX_MINTS):
         yield mint()
     raise EchoMQError(
-        f"{what}: {_MAX_MINTS} fresh ids in a row were taken; does another host use this one's clock and node?"
+        f"{what}: {_MAX_MINTS} newly generated ids in a row were already taken; is another host generating ids with "
+        "the same clock and node number?"
     )
 
 

@@ -142,8 +142,8 @@ class Runner:
         if not self._abandons or active.task is None or active.outcome is not None:
             return
         log.error(
-            "job %s goes on %g s after its %s: its coroutine catches CancelledError or is slow to clean up; "
-            "the job is settled and gives its place back",
+            "job %s is still running %g s after its %s, because its coroutine catches CancelledError or is slow to "
+            "clean up; recording the job's outcome and freeing its slot",
             active.job.id,
             abandoned_tasks.UNWIND_S,
             after,
@@ -161,7 +161,7 @@ class Runner:
 
     def put_off(self, active: ActiveJob, error: Exception) -> None:
         """Delay a job that could not be started, without using up an attempt."""
-        log.error("job %s cannot be started and is put off for %d ms: %s", active.job.id, PUT_OFF_MS, error_line(error))
+        log.error("could not start job %s; postponing it for %d ms: %s", active.job.id, PUT_OFF_MS, error_line(error))
         self._end(active, Later(PUT_OFF_MS))
 
     def close(self) -> None:
@@ -246,13 +246,20 @@ class Runner:
         self._end(active, limits.late())
         active.cancel(f"not done after {limit_ms} ms")
         log.error(
-            "job %s goes on past its time, in a thread that nothing can stop; %s up concurrency",
+            "job %s goes on past its time, in a thread that nothing can stop; %s",
             active.job.id,
-            counted(self.timed_out_threads.count, "such job uses", "such jobs use"),
+            counted(
+                self.timed_out_threads.count,
+                "timed-out job is still holding a slot",
+                "timed-out jobs are still holding slots",
+            ),
             extra={"job_id": active.job.id},
         )
         if self.timed_out_threads.hold_every_slot:
-            log.error("timed-out threads hold every slot: no job starts until one returns or the process is restarted")
+            log.error(
+                "timed-out threads hold every slot: no job will start until one of them returns or the process is "
+                "restarted"
+            )
 
     def _on_thread_returned(self, active: ActiveJob, value: object, error: BaseException | None) -> None:
         self.threaded.discard(active)

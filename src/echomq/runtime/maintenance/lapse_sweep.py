@@ -102,7 +102,7 @@ class LapseSweep:
             log.error("queue %s: %s: %s", queue, summary, _format_ids(stalled), extra=fields)
         if gone := tuple(swept.cancelled):
             summary = counted(
-                len(gone), "cancelled job with a lapsed lease is", "cancelled jobs with lapsed leases are"
+                len(gone), "cancelled job whose lease expired is now", "cancelled jobs whose leases expired are now"
             )
             log.info("queue %s: %s dead: %s", queue, summary, _format_ids(gone))
         if watch.observers:

@@ -77,7 +77,7 @@ _MAX_FAST_PAYLOAD: Final = 1 << 16
 """A payload size, in bytes, that any server and socket accept in one piece."""
 _ASSUME_ALIVE_S: Final = 50e-6
 """For this many seconds after a reply, the connection is assumed to be still open."""
-_INTERRUPTED: Final = "the thread that had sent it was interrupted"
+_INTERRUPTED: Final = "the thread that sent the call was interrupted"
 
 
 class Connector:
@@ -265,7 +265,7 @@ class Connector:
         `DisconnectedError` if the connector is closed.
         """
         if self._closed:
-            raise DisconnectedError("not subscribed: the connector is closed", sent=False)
+            raise DisconnectedError("cannot subscribe: the connector is closed", sent=False)
         subscription = Subscription(
             MessageBuffer(channels, buffer), self._connect_subscriber, self._options.call_timeout
         )
@@ -314,10 +314,14 @@ class Connector:
         with self._count_lock:
             waiting = self._sending + self._waiting
             if waiting + len(entries) > self._options.max_pending:
-                others = counted(waiting, "call of another thread already waits", "calls of other threads already wait")
+                others = counted(
+                    waiting,
+                    "call from another thread is already waiting",
+                    "calls from other threads are already waiting",
+                )
                 raise OverloadedError(
-                    f"{entries[0].call.verb}: {others}, max_pending is {self._options.max_pending}; "
-                    "the call was not sent"
+                    f"{entries[0].call.verb}: {others}, and max_pending is {self._options.max_pending}; the call was "
+                    "not sent"
                 )
             self._waiting += len(entries)
         try:
@@ -461,7 +465,7 @@ class Connector:
                 errors = self._take_turned_away(connection, entries)
             except TimeoutError as error:
                 self._reachability.record_failure(time.monotonic() - (seconds or 0))
-                reason = error.strerror or f"no answer within {seconds:g} s, the server may be frozen"
+                reason = error.strerror or f"no answer within {seconds:g} s: the server may be frozen"
                 errors = self._fail_unanswered(connection, entries, reason)
             except OSError as error:
                 reason = error.strerror or str(error)
@@ -706,7 +710,9 @@ def _fail_each(errors: dict[BlockingCall, EchoMQError]) -> None:
 
 
 def _lock_timeout_error(seconds: float | None) -> DisconnectedError:
-    return DisconnectedError(f"not sent: another thread's call has lasted over {seconds:g} s", sent=False)
+    return DisconnectedError(
+        f"not sent: another thread's call has held the connection for over {seconds:g} s", sent=False
+    )
 
 
 def connect(where: str | Source | None = None, **options: Unpack[ConnectorOptionsDict]) -> Connector:

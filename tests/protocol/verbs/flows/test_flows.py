@@ -165,12 +165,12 @@ def test_duplicate_id_in_a_flow_is_rejected(scene: Scene) -> None:
 def test_a_cycle_is_refused(scene: Scene) -> None:
     root = node(scene, node(scene))
     object.__setattr__(root.children[0], "children", (root,))
-    around = f"cycle: {root.id} is below itself \\({root.id} > {root.children[0].id} > {root.id}\\)"
+    around = f"cycle: {root.id} is its own descendant \\({root.id} > {root.children[0].id} > {root.id}\\)"
     with pytest.raises(InvalidInputError, match=around):
         flows.add(root)
     below = node(scene)
     itself = flows.Node(below.queue, below.id, below.payload, children=(below,))
-    with pytest.raises(InvalidInputError, match=f"cycle: {below.id} is below itself"):
+    with pytest.raises(InvalidInputError, match=f"cycle: {below.id} is its own descendant"):
         flows.add(node(scene, node(scene), itself))
 
 

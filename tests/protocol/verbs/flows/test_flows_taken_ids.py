@@ -74,7 +74,7 @@ def refused(scene: Scene, work: Any, job_id: str, why: str = "not of this flow")
     assert scene.dump() == before
     assert caught.value.reply == f"EMQSTATE flow add {job_id} {why}"
     assert job_id in str(caught.value)
-    assert "an id of its own" in str(caught.value)
+    assert "use another id for the" in str(caught.value)
     return caught.value
 
 
@@ -208,7 +208,7 @@ def test_child_id_taken_mid_add_raises_and_leaves_the_parent_waiting(scene: Scen
     assert caught.value.reply == f"EMQSTATE flow add {child.id} not of this flow"
     assert scene.dump() == before
     assert scene.finish(audit.audit(scene.queue)) == (
-        Breach(root.id, "held for good: it waits for 2 children, and 0 of them exist"),
+        Breach(root.id, "held forever: the job is waiting for 2 children, but only 0 of them exist"),
     )
     refused(scene, flows.add(root), child.id)
     if again:
