@@ -39,15 +39,15 @@ def test_queue_state_errors_name_the_queue_and_give_advice(server: Any, queue: s
         conn.run(jobs.enqueue(queue, job_id, b"{}"))
         with pytest.raises(StateError, match=f"; queue '{queue}' is not paused: pause it, then try again$"):
             conn.run(admin.obliterate(queue))
-        with pytest.raises(StateError, match="; only a dead job can be reprocessed"):
+        with pytest.raises(StateError, match="; only a dead job can be retried"):
             conn.run(admin.reprocess_job(queue, job_id))
         conn.run(admin.set_ceiling(queue, 1))
         assert conn.run(jobs.claim(queue)) is not None
-        with pytest.raises(RateError, match=f"; queue '{queue}' has as many active jobs as its ceiling allows: "):
+        with pytest.raises(RateError, match=f"; queue '{queue}' is at its concurrency limit: "):
             conn.run(admin.gate(queue))
         conn.run(admin.pause_queue(queue))
         with pytest.raises(
-            StateError, match=f"; queue '{queue}' has active jobs: wait until they have ended, or force"
+            StateError, match=f"; queue '{queue}' has active jobs: wait until they have finished, or use force"
         ):
             conn.run(admin.obliterate(queue))
 
@@ -58,7 +58,9 @@ def test_removing_an_active_job_raises_locked_error_with_advice(server: Any, que
         job = conn.run(jobs.claim(queue))
         assert job is not None
         conn.run(workers.keep_leases(queue, [(job.id, job.token)]))
-        with pytest.raises(LockedError, match="; a worker is running it: cancel it, or wait until it has ended"):
+        with pytest.raises(
+            LockedError, match="; a worker is running the job: cancel it, or wait until it has finished"
+        ):
             conn.run(admin.remove_job(queue, job.id))
 
 

@@ -109,10 +109,10 @@ def test_old_server_is_rejected_with_its_version_before_any_write() -> None:
 @pytest.mark.leaves_unsound("a cluster that is down cannot be read")
 def test_cluster_with_missing_slots_is_rejected_before_any_write(start_server: StartServer) -> None:
     server = start_server(tcp=True, options=["--cluster-enabled", "yes", "--cluster-port", str(free_port())])
-    by_both(server.url, ConnectError, "serves 0 of 16384 slots")
+    by_both(server.url, ConnectError, "serves only 0 of 16384 slots")
     with server.client() as client:
         client.execute("CLUSTER", "ADDSLOTSRANGE", 5, 5, 9000, 9999)  # with the slot of the fence
-        by_both(server.url, ConnectError, "serves 1001 of 16384 slots")
+        by_both(server.url, ConnectError, "serves only 1001 of 16384 slots")
         assert client.execute("DBSIZE") == 0
 
 
@@ -361,7 +361,7 @@ def loading(server: Server) -> bool:
 def test_connect_times_out_on_a_frozen_server(start_server: StartServer) -> None:
     server = start_server()
     server.freeze()
-    by_both(server.url, ConnectError, "not within 0.1 s (no answer)", timeout=0.1)
+    by_both(server.url, ConnectError, "timed out after 0.1 s (no answer)", timeout=0.1)
 
 
 # Options
@@ -383,5 +383,5 @@ def test_connect_times_out_on_a_frozen_server(start_server: StartServer) -> None
     ],
 )
 def test_connector_options_reject_invalid_values(options: dict[str, object]) -> None:
-    with pytest.raises(InvalidInputError, match=f"{next(iter(options))}="):
+    with pytest.raises(InvalidInputError, match=f"^{next(iter(options))} must .*, not "):
         ConnectorOptions(**options)  # type: ignore[arg-type]

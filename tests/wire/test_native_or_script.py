@@ -153,7 +153,7 @@ def test_invalid_wire_is_rejected_with_the_allowed_values(wire: Any) -> None:
     ):
         ConnectorOptions(wire=wire)
     if isinstance(wire, str):
-        with pytest.raises(InvalidInputError, match=r"'valkey://h': wire=.*: 4 \(scripts\)"):
+        with pytest.raises(InvalidInputError, match=r"'valkey://h': wire=.*: the value must be 4 \(scripts\)"):
             parse_url(f"valkey://h?wire={wire}")
 
 

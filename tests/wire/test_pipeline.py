@@ -223,7 +223,7 @@ def test_undecodable_reply_is_truncated_in_the_error() -> None:
     assert isinstance(error, UnexpectedReplyError)
     assert len(str(error)) < 300
     assert len(error.reply) <= 200
-    assert str(error).startswith("look q: cannot read [b'xxx")
+    assert str(error).startswith("look q: could not decode the server's reply [b'xxx")
 
 
 def test_decoder_exception_becomes_unexpected_reply_error() -> None:

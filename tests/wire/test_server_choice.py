@@ -64,7 +64,7 @@ def test_embedded_server_can_be_disabled_by_option_or_environment(shop, monkeypa
     mq.job(name="hello")(lambda: None)
     worker = Worker(mq)
     for use in (EchoMQ(durable=True).connection, connect, worker.run, connected(None, creates=True).__enter__):
-        with pytest.raises(InvalidInputError, match=f"ECHOMQ_EMBEDDED={value}"):
+        with pytest.raises(InvalidInputError, match=f"ECHOMQ_EMBEDDED(=| must be 0 or 1, not ){value}"):
             use()
     assert not list(shop.iterdir())
 

@@ -124,7 +124,7 @@ def test_invalid_limit_weight_or_queue_name_is_rejected(mq: EchoMQ) -> None:
 def test_a_bad_rate_or_pause_is_refused_and_changes_nothing(mq: EchoMQ) -> None:
     lane = mq.lane("acme")
     for change, words in (
-        (lambda: lane.rate(10), "rate must be a text such as '10/s'"),
+        (lambda: lane.rate(10), "rate must be a string such as '10/s'"),
         (lambda: lane.rate("0/s"), "is not a rate"),
         (lambda: lane.rate("100001/1h"), "more than 100,000 starts"),
         (lambda: lane.pause("30s"), "pause must be a timedelta or a number of seconds"),

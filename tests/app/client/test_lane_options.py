@@ -143,7 +143,7 @@ async def test_operator_limit_and_rate_each_override_the_code_independently(mq: 
         ({"lane_by": len}, "lane_by, the name of a parameter, must be str"),
         ({"lane": "a", "lane_limit": 0}, "lane_limit must be from 1"),
         ({"lane": "a", "lane_limit": 1.5}, "lane_limit must be an integer"),
-        ({"lane": "a", "lane_rate": 10}, "lane_rate must be a text such as '10/s'"),
+        ({"lane": "a", "lane_rate": 10}, "lane_rate must be a string such as '10/s'"),
         ({"lane": "a", "lane_rate": "fast"}, "lane_rate 'fast' is not a rate"),
         ({"lane": "a", "lane_rate": "100001/1d"}, "allows more than 100,000 starts"),
         ({"lane_by": "shop", "schedule": Every(hours=1, args=[None])}, "which names its lane, is None"),

@@ -224,7 +224,7 @@ def test_lifespan_must_be_a_generator_yielding_a_mapping_or_none(mq: EchoMQ) -> 
     @mq.job
     def work() -> None: ...
 
-    with pytest.raises(StartupError, match="it yields int; a mapping"):
+    with pytest.raises(StartupError, match=r"must yield a mapping .*, not int"):
         burst(mq)
 
 

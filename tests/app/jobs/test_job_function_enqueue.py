@@ -133,7 +133,7 @@ def test_colliding_id_is_regenerated_up_to_100_times(mq: EchoMQ, queue: str, mon
     assert work.enqueue().id == fresh
     assert ahead(mq, queue) == (2, 0)
     monkeypatch.setattr("echomq.app.client.sending.mint", lambda: first.id)
-    with pytest.raises(errors.EchoMQError, match="100 fresh ids"):
+    with pytest.raises(errors.EchoMQError, match="100 newly generated ids"):
         work.enqueue()
 
 

@@ -289,7 +289,5 @@ def test_callback_validation_error_omits_the_value_from_the_log(
 
         work.enqueue(SECRET)
         burst(mq)
-    assert (
-        "alert cannot be enqueued as its callback: 1 validation error for Narrow: args.0 (int_parsing)" in caplog.text
-    )
+    assert "could not enqueue its callback alert: 1 validation error for Narrow: args.0 (int_parsing)" in caplog.text
     assert SECRET not in caplog.text

@@ -244,7 +244,7 @@ def test_atexit_runs_before_a_stuck_worker_restarts(begin: Begin, tmp_path: Path
     worker, _, pid = begin("stuck", "--concurrency", "1", "--grace", "0" if hold else "600", hold=hold)
     wait_until(lambda: worker.log.count("serving") == 2, seconds=40, what="the restart")
     assert noted(tmp_path / "after atexit") == [(0, pid)]
-    assert ("goodbye is cut short" in worker.log) == bool(hold)
+    assert ("waiting for goodbye" in worker.log) == bool(hold)
 
 
 @pytest.mark.slow
@@ -343,4 +343,4 @@ def test_leftover_threads_and_children_do_not_block_job_process_exit(begin: Begi
     worker, _, pid = begin("litters", "--burst", "--grace", "600", tasks=short_wait + TASKS)
     assert worker.wait() == 0
     assert (0, pid) in noted(tmp_path / "after atexit")
-    assert "without waiting for its threads litter" in worker.log
+    assert "without waiting for these threads: litter" in worker.log

@@ -65,7 +65,9 @@ def test_declared_schedule_past_its_end_is_logged_instead_of_raising(
         assert synced(mq).registered[queue, "digest"].next_run is None
         assert synced(mq).changed == 0
         (output,) = [each.getMessage() for each in caplog.records if each.name == "echomq.worker"]
-        assert output.startswith(f"the schedule digest of queue {queue}, declared by job digest, never runs: no slot")
+        assert output.startswith(
+            f"the schedule digest of queue {queue}, declared by job digest, will never run: it has no scheduled time"
+        )
 
 
 def test_sync_updates_a_changed_declaration_and_keeps_next_run(server: Server, queue: str) -> None:

@@ -170,7 +170,7 @@ def test_reload_gives_running_jobs_their_grace_and_then_runs_the_new_code(
     wait_until(lambda: app.run(metrics.counts(queue)).completed == 2, what="both ends")
     assert {app.run(metrics.state(queue, each.id)) for each in (short, long)} == {State.ABSENT}
     assert app.run(metrics.counts(queue)).failed == 0
-    process.wait_for_log("tasks.py changed: the workers are started anew")
+    process.wait_for_log("tasks.py changed; restarting the workers")
 
 
 # Duplicates

@@ -115,5 +115,5 @@ def test_observer_steps_convert_to_parsable_events_except_for_duplicates_and_lim
 
 
 def test_events_function_rejects_a_url_in_place_of_a_connector() -> None:
-    with pytest.raises(InvalidInputError, match="connector"):
+    with pytest.raises(InvalidInputError, match="needs a Connector or an AsyncConnector"):
         events("valkey://localhost", "q")  # type: ignore[call-overload]  (the mistake that is refused)

@@ -192,7 +192,9 @@ async def test_broken_schedules_are_logged_once_and_do_not_block_others(
             assert await schedules.fire(conn, now) == 0
     messages = [each.getMessage() for each in caplog.records]
     assert len(messages) == 2
-    assert any("'zoneless' cannot fire: tz 'Mars/Phobos' is no IANA time zone" in each for each in messages)
+    assert any(
+        "'zoneless' could not create its job: tz 'Mars/Phobos' is no IANA time zone" in each for each in messages
+    )
     assert any("'alien' has stopped running, because its stored definition is unreadable" in each for each in messages)
     assert scene.size("pending") == 1
     # A host that knows the zone may fire it; the alien waits for its owner.

@@ -88,7 +88,7 @@ def test_echomq_server_bin_overrides_the_packaged_server(monkeypatch: pytest.Mon
 
 def test_error_names_the_unknown_user_in_echomq_server_bin(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ECHOMQ_SERVER_BIN", "~nosuch/server")
-    with pytest.raises(EmbeddedServerError, match=r"ECHOMQ_SERVER_BIN is ~nosuch/server, and ~nosuch has no home"):
+    with pytest.raises(EmbeddedServerError, match=r"ECHOMQ_SERVER_BIN is ~nosuch/server, but ~nosuch has no home"):
         find_binary()
 
 
@@ -152,7 +152,7 @@ def test_startup_failure_error_quotes_the_server_stderr(tmp_path: Path, monkeypa
     with folder() as home:
         source = EmbeddedSource(home)
         with pytest.raises(
-            EmbeddedServerError, match=r"(?s)exit status 1.*GLIBC_2\.99 not found.*supervisor\.log"
+            EmbeddedServerError, match=r"(?s)exited with status 1.*GLIBC_2\.99 not found.*supervisor\.log"
         ) as caught:
             source.prepare()
         assert f"other than {place}, set ECHOMQ_SERVER_BIN" in str(caught.value)
