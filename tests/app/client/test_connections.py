@@ -131,6 +131,6 @@ async def test_results_larger_than_the_pubsub_buffer_limit_are_fetched_in_chunks
 
 
 def test_url_conflict_error_does_not_leak_the_password() -> None:
-    with pytest.raises(InvalidInputError, match="not both") as caught:
+    with pytest.raises(InvalidInputError, match="url cannot be combined with home or durable") as caught:
         EchoMQ("unix://ada:hunter2@/nowhere.sock", durable=True)
     assert "hunter2" not in str(caught.value)

@@ -45,7 +45,7 @@ def test_twice_stalled_job_runs_in_its_own_process_and_others_wait_unclaimed(
         (tmp_path / "go").touch()
         assert worker.wait() == 0
     assert mq.run(metrics.counts(queue)).completed == 3
-    assert worker.log.count("lapsed 2 times, so it runs by itself") == 2
+    assert worker.log.count("stalled 2 times, so it runs by itself") == 2
     assert "it will wait in the queue, because this worker isolates only 1 at once" in worker.log
 
 

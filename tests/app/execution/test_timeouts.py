@@ -47,6 +47,6 @@ async def test_coroutines_that_ignore_cancellation_are_settled_and_free_their_sl
         assert len(running) == 3
     assert not running, "the worker cancels them again as it ends"
     assert f"{timed.id} timed attempt 1 dead" in caplog.text
-    assert f"job {timed.id} goes on 1 s after its timeout" in caplog.text
-    assert f"job {cancelled.id} goes on 1 s after its cancellation" in caplog.text
+    assert f"job {timed.id} is still running 1 s after its timeout" in caplog.text
+    assert f"job {cancelled.id} is still running 1 s after its cancellation" in caplog.text
     assert "not done after 150 ms; its coroutine" in str(await asyncio.to_thread(dead_rows))

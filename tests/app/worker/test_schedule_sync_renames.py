@@ -125,7 +125,7 @@ async def test_concurrent_syncs_rename_the_schedule_exactly_once(
     apps = [app(server, queue, "new", "old") for _ in range(8)]
     with caplog.at_level(logging.INFO, "echomq.worker"):
         await asyncio.gather(*(mq.arun(sync(mq, mq.queues)) for mq in apps))
-    output = [each.getMessage() for each in caplog.records if "goes on" in each.getMessage()]
+    output = [each.getMessage() for each in caplog.records if "now continues" in each.getMessage()]
     assert output == [f"the schedule old of queue {queue} now continues as new of queue {queue}"]
     assert [(each.name, each.next_run) for each in await old.aschedules()] == [("new", before)]
     for mq in (old, *apps):

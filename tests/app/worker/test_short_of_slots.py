@@ -51,7 +51,7 @@ async def test_saturated_worker_suggests_a_higher_concurrency_once(
         await until(lambda: hints(caplog))
         assert "_watch" not in [task.get_coro().__qualname__ for task in asyncio.all_tasks()]
     [hint] = hints(caplog)
-    assert hint.startswith(f"jobs of {queue} have waited")
+    assert hint.startswith(f"jobs in queue {queue} have waited")
     assert "use --concurrency auto:20, or try --concurrency 20 instead of 4" in hint
 
 

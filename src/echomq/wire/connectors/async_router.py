@@ -123,8 +123,7 @@ class AsyncRouter:
         if (waiting := connection.count() + len(held or ())) >= self._options.max_pending:
             raise OverloadedError(
                 f"{call.verb} {call.subject}: too many calls are waiting for {connection.node.target.address} "
-                f"({counted(waiting, 'call')}, and max_pending is "
-                f"{self._options.max_pending}); the call was not sent"
+                f"({counted(waiting, 'call')}, and max_pending is {self._options.max_pending}); the call was not sent"
             )
         self._enter(entry)
         return future

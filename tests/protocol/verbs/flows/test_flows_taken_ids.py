@@ -203,7 +203,7 @@ def test_child_id_taken_mid_add_raises_and_leaves_the_parent_waiting(scene: Scen
     before = {key: value for key, value in scene.dump().items() if b":flow:backup" not in key}
     refusal = other.outcome(call)
     assert isinstance(refusal, StateError)
-    with pytest.raises(StateError, match=f"{root.id} in queue {scene.queue} is held.*remove_job") as caught:
+    with pytest.raises(StateError, match=f"{root.id} in queue {scene.queue} will wait forever.*remove_job") as caught:
         plan.send(scene.run(plan.throw(refusal)))  # it drops its copy first
     assert caught.value.reply == f"EMQSTATE flow add {child.id} not of this flow"
     assert scene.dump() == before
