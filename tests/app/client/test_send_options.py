@@ -202,7 +202,7 @@ def test_colliding_id_is_regenerated_for_a_send_with_options(mq: EchoMQ, send, m
         ({"lane": ""}, InvalidInputError, "lane must be a non-empty string of printable characters, not ''"),
         ({"lane": "a\nb"}, InvalidInputError, "lane must be a non-empty string of printable characters, not 'a\\\\nb'"),
         ({"lane": 5}, InvalidInputError, "lane must be str, not int: 5"),
-        ({"queue": "a b"}, QueueNameError, "queue name 'a b' holds ' '"),
+        ({"queue": "a b"}, QueueNameError, "queue name 'a b' contains ' '"),
         ({"queue": 5}, QueueNameError, "queue name must be str, not int: 5"),
         (
             {"dedup": ""},

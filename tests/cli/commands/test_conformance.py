@@ -88,7 +88,11 @@ def test_json_output_lists_the_scenarios_selected_with_only(run_cli: Any) -> Non
     [
         (("--only", "clam"), 2, "echomq: no scenario is named 'clam'; the nearest: claim"),
         (("--wire", "5"), 2, "echomq: --wire 5: the value must be 4 (scripts), 6 (native commands) or auto"),
-        (("unix:///nowhere/s?wire=5",), 2, "echomq: 'unix:///nowhere/s': wire='5': 4 (scripts), 6 (native"),
+        (
+            ("unix:///nowhere/s?wire=5",),
+            2,
+            "echomq: 'unix:///nowhere/s': wire='5': the value must be 4 (scripts), 6 (native",
+        ),
         (("ftp://nowhere",), 2, "echomq: "),
         (("unix:///nowhere/s",), 1, "echomq: "),
     ],
