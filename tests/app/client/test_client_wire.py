@@ -86,7 +86,7 @@ def test_use_server_switches_the_wire_version_or_the_server(start_server: StartS
 
 
 def test_unknown_wire_version_is_rejected_by_the_constructor() -> None:
-    with pytest.raises(InvalidInputError, match=r"wire=5: 4 \(scripts\), 6"):
+    with pytest.raises(InvalidInputError, match=r"wire=5: the value must be 4 \(scripts\), 6"):
         EchoMQ("valkey://h", wire=5)  # type: ignore[arg-type]
 
 

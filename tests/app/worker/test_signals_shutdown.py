@@ -239,7 +239,7 @@ def test_a_signal_ends_a_worker_that_waits_for_a_frozen_server(
     finally:
         worker.close()
         frozen.thaw()
-    assert "it was told to stop while it was connecting" in worker.log
+    assert "the worker was told to stop while it was connecting" in worker.log
     assert "Traceback" not in worker.log
 
 
@@ -258,5 +258,5 @@ def test_a_signal_ends_a_worker_that_waits_for_an_embedded_server(server: Server
             assert worker.wait() == 0
         finally:
             worker.close()
-    assert "it was told to stop while it was connecting" in worker.log
+    assert "the worker was told to stop while it was connecting" in worker.log
     assert "Traceback" not in worker.log
