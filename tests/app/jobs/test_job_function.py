@@ -195,8 +195,8 @@ def test_invalid_job_option_is_rejected_with_a_specific_message(mq: EchoMQ, opti
     ("options", "why"),
     [
         ({"url": "http://localhost"}, "is not a server's URL"),
-        ({"url": "valkey://localhost", "home": "x"}, "not both"),
-        ({"url": "valkey://localhost", "durable": True}, "not both"),
+        ({"url": "valkey://localhost", "home": "x"}, "url cannot be combined with home or durable"),
+        ({"url": "valkey://localhost", "durable": True}, "url cannot be combined with home or durable"),
         ({"default_queue": "a b"}, "queue name"),
         ({"max_payload": 0}, "max_payload"),
         ({"max_payload": 2**40}, "max_payload"),

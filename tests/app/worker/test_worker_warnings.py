@@ -103,7 +103,7 @@ def test_jobs_sent_without_the_codec_run_with_one_warning(mq, server, queue, cap
         sent = [mq.remote("plain", queue=queue).enqueue() for _ in range(2)]
         burst(app)
     (warning,) = logged(caplog, "without a codec")
-    assert ("of plain" in warning, [job.state() for job in sent]) == (True, ["completed"] * 2)
+    assert ("(plain) was sent" in warning, [job.state() for job in sent]) == (True, ["completed"] * 2)
 
 
 @pytest.mark.parametrize(("errors", "state"), [(4, "completed"), (5, "active")])
