@@ -72,7 +72,7 @@ def test_observer_sees_the_nodes_added_before_a_flow_is_rejected(server: Server,
                 except StateError as error:
                     plan.throw(error)
 
-        with pytest.raises(StateError, match="held"):
+        with pytest.raises(StateError, match="will wait forever"):
             mq.run(meddled())
     assert seen == [Added(*node, Admission.ADMITTED) for node in nodes(root)[:2]]
 
