@@ -85,7 +85,7 @@ def test_api_cli_and_dashboard_work_on_a_cluster(cluster: ClusterServers, run_cl
 def test_api_cli_and_dashboard_work_on_a_cluster_as_a_non_admin_user(cluster: ClusterServers, run_cli: Any) -> None:
     for node in cluster.nodes:
         node.execute("ACL", "SETUSER", "shop", *NO_ADMIN)
-    assert "does not let this user run INFO" in tour(f"valkey://shop:pw@{cluster.nodes[-1].address}", run_cli)
+    assert "does not allow this user to run INFO" in tour(f"valkey://shop:pw@{cluster.nodes[-1].address}", run_cli)
 
 
 @pytest.mark.slow
@@ -94,7 +94,7 @@ def test_api_cli_and_dashboard_work_with_admin_commands_disabled(
 ) -> None:
     server = start_server(options=RENAMED, module=False)
     with within_limits(server):
-        assert "does not let this user run INFO" in tour(server.url, run_cli)
+        assert "does not allow this user to run INFO" in tour(server.url, run_cli)
     server.kill9()  # the tests' own check needs INFO
 
 

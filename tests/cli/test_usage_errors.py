@@ -8,29 +8,35 @@ from typing import Any
 import pytest
 
 WRONG = [
-    (("jobs", "mail", "--limit", "0"), "--most is '0'; a whole number, 1 or more, is allowed"),
-    (("jobs", "mail", "-n", "x"), "--most is 'x'; a whole number, 1 or more, is allowed"),
+    (("jobs", "mail", "--limit", "0"), "--most must be a whole number of 1 or more, not '0'"),
+    (("jobs", "mail", "-n", "x"), "--most must be a whole number of 1 or more, not 'x'"),
     (
         ("stats", "--watch", "nan"),
-        "--watch is 'nan'; a number of seconds, 0.1 or more, is allowed, or a span such as 30s, 5m or 1h30m",
+        "--watch must be a number of seconds (0.1 or more) or a duration such as 30s, 5m or 1h30m, not 'nan'",
     ),
-    (("worker", "tasks:mq", "--log-level", "inf"), "--log-level is 'inf'; nearest: 'info'"),
-    (("worker", "tasks:mq", "--log-format", "jsn"), "--log-format is 'jsn'; nearest: 'json'"),
-    (("worker", "tasks:mq", "--log-format", "it's"), "--log-format is \"it's\"; nearest: 'json', 'text'"),
-    (("retry",), "echomq has no command 'retry'; write echomq job ID --retry"),
+    (("worker", "tasks:mq", "--log-level", "inf"), "'inf' is not a valid value for --log-level; nearest: 'info'"),
+    (("worker", "tasks:mq", "--log-format", "jsn"), "'jsn' is not a valid value for --log-format; nearest: 'json'"),
+    (
+        ("worker", "tasks:mq", "--log-format", "it's"),
+        "\"it's\" is not a valid value for --log-format; nearest: 'json', 'text'",
+    ),
+    (("retry",), "echomq has no command 'retry'; use echomq job ID --retry"),
     (("jobs", "--state", "failed"), "there is no state 'failed': use 'dead', or 'retrying' for jobs that"),
     (("wroker",), "echomq has no command 'wroker'; nearest: 'worker', 'workers'"),
     (("module", "pth"), "echomq module has no command 'pth'; nearest: 'path'"),
     (("--versio",), "echomq has no option '--versio'; nearest: '--version'"),
     (("jobs", "mail", "--stat", "dead"), "echomq jobs has no option '--stat'; nearest: '--state', '--text'"),
     (("jobs", "mail", "--x\ny"), "echomq jobs has no option '--x\\ny'; nearest: "),
-    (("jobs", "mail", "--limit"), "--limit needs a value, see --help"),
+    (("jobs", "mail", "--limit"), "--limit requires a value; see --help"),
     (("server", "--durable=3"), "--durable takes no value"),
-    (("pause",), "QUEUE is missing: echomq pause QUEUE, see echomq pause --help"),
-    (("jobs", "mail", "a", "b"), "'a b' is unexpected: echomq jobs takes [QUEUE], see echomq jobs --help"),
-    (("queues", "a", "b"), "'b' is unexpected: echomq queues takes [QUEUE], see echomq queues --help"),
+    (("pause",), "QUEUE is missing: run echomq pause QUEUE; see echomq pause --help"),
+    (("jobs", "mail", "a", "b"), "unexpected argument 'a b': echomq jobs takes [QUEUE]; see echomq jobs --help"),
+    (("queues", "a", "b"), "unexpected argument 'b': echomq queues takes [QUEUE]; see echomq queues --help"),
     (("job", "x", "--promot"), "echomq job has no option '--promot'; nearest: '--remove'"),
-    (("module", "path", "x"), "'x' is unexpected: echomq module path takes no argument, see echomq module path --help"),
+    (
+        ("module", "path", "x"),
+        "unexpected argument 'x': echomq module path takes no arguments; see echomq module path --help",
+    ),
 ]
 
 

@@ -55,8 +55,8 @@ def test_backfill_form_confirms_the_count_then_sends_and_logs_the_jobs(mq, slots
     [
         ({"from": ["<b>soon"]}, "is not a time"),
         ({"to": [""]}, "is not a time"),
-        ({"to": ["2025-02-01"]}, "give an end after the start"),
-        ({"from": ["1990-01-01"]}, "more than 10,000 slots"),
+        ({"to": ["2025-02-01"]}, "the end must be after the start"),
+        ({"from": ["1990-01-01"]}, "more than 10,000 scheduled times"),
         ({"from": ["2025-03-03 9:00"]}, "no past scheduled times"),
         ({"at_once": ["0"]}, "At_once"),
         ({"at_once": ["few"]}, "whole number"),

@@ -27,7 +27,7 @@ def test_config_set_is_advised_only_where_it_is_allowed(
     with EchoMQ(start_server(options=options).url) as mq:
         site = Site(mq)
         wait_until(lambda: advice in site.respond(Request("GET", "/server")).body.decode(), what="the advice")
-        assert "or it starts empty" in site.respond(Request("GET", "/server")).body.decode()
+        assert "or it will start empty" in site.respond(Request("GET", "/server")).body.decode()
 
 
 @pytest.mark.parametrize(

@@ -279,10 +279,10 @@ for tasks in json.loads(sys.argv[1]):
 """
     ours = {"BACKEND": "echomq.django.Backend"}
     wrong = {
-        "no option 'URL'; nearest: 'url'": {"default": ours | {"OPTIONS": {"URL": "valkey://localhost"}}},
+        "unknown option 'URL'; nearest: 'url'": {"default": ours | {"OPTIONS": {"URL": "valkey://localhost"}}},
         "True or False, not 'no'": {"default": ours | {"OPTIONS": {"enqueue_on_commit": "no"}}},
         "TASKS['jobs']: max_attempts": {"jobs": ours | {"OPTIONS": {"max_attempts": 0}}},
-        "leave out either": {"default": ours | {"OPTIONS": {"enqueue_on_commit": False, "outbox": True}}},
+        "remove one of them": {"default": ours | {"OPTIONS": {"enqueue_on_commit": False, "outbox": True}}},
         "write ['mail']": {"default": ours | {"QUEUES": "mail"}},
         "'default' and 'second'": {"default": ours, "second": ours},
     }
@@ -482,5 +482,5 @@ _outbox.OPTIONS = replace(_outbox.OPTIONS, outbox=False)
 refused(lambda: outbox.add(connection, mq.remote("job").s()))
 """
     done = in_project("-c", program, MORE_SETTINGS=WITH_OUTBOX)
-    wanted = ["may yet be rolled back", "AUTOCOMMIT", "not with mysql", 'set "outbox": True']
+    wanted = ["may still be rolled back", "AUTOCOMMIT", "not with mysql", 'set "outbox": True']
     assert all(text in line for text, line in zip(wanted, done.stdout.splitlines(), strict=True)), done.stderr

@@ -85,8 +85,8 @@ def test_next_run_is_found_after_years_of_excluded_runs() -> None:
         (iter([EVE]), "or a list of these"),
         (asyncio.sleep, "cannot be an async function"),
         (lambda: True, "raised TypeError"),
-        ("* * * 1 *", "no slot"),
-        (lambda day: True, "no slot"),
+        ("* * * 1 *", "removes every scheduled time"),
+        (lambda day: True, "removes every scheduled time"),
     ],
 )
 def test_invalid_exclude_value_is_rejected(exclude: Any, message: str) -> None:
@@ -103,7 +103,7 @@ def test_invalid_exclude_value_is_rejected(exclude: Any, message: str) -> None:
     ],
 )
 def test_cron_line_fully_covered_by_exclusions_is_rejected(line: str, exclude: str | list[str]) -> None:
-    with pytest.raises(InvalidInputError, match="no slot"):
+    with pytest.raises(InvalidInputError, match="removes every scheduled time"):
         Cron(line, exclude=exclude, tz="Europe/Berlin")
     assert Cron([line, "1 12 * * *"], exclude=exclude).preview(1)[0].hour == 12
 

@@ -203,7 +203,7 @@ def compare_one(rng: Random, clock: ObservedClock) -> bool:
     try:
         timing = Cron(lines, tz=clock.zone, exclude=[given for given, _ in excluded]).timing
     except InvalidInputError as error:
-        if ("no slot" in str(error) and not expected) or (
+        if ("removes every scheduled time" in str(error) and not expected) or (
             "would never run" in str(error) and not all(each.instants for each in drawn)
         ):
             return False

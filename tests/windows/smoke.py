@@ -321,7 +321,7 @@ def test_django_shop_example_passes_its_tests_and_stops_on_ctrl_c(run: Run, url:
     shop.says("serving")
     shop.says("Starting development server")
     shop.press_ctrl_c()
-    assert "told to stop" in shop.wait()
+    assert "received a stop request" in shop.wait()
 
 
 @pytest.mark.parametrize("name", ["around", "codec", "flows", "options", "quickstart", "results", "schedules"])

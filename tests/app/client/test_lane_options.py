@@ -135,12 +135,15 @@ async def test_operator_limit_and_rate_each_override_the_code_independently(mq: 
 @pytest.mark.parametrize(
     ("words", "error"),
     [
-        ({"lane_limit": 2}, "are limits of a lane, and the job has none"),
-        ({"lane_rate": "1/s"}, "are limits of a lane, and the job has none"),
-        ({"lane_by": "shpo"}, "lane_by='shpo' is no parameter that job 'bad' is sent with; nearest: 'shop'"),
-        ({"lane_by": "rest"}, "is no parameter"),
-        ({"lane_by": "given"}, "is no parameter"),
-        ({"lane_by": len}, "lane_by, the name of a parameter, must be str"),
+        ({"lane_limit": 2}, "require a lane, but the job has none"),
+        ({"lane_rate": "1/s"}, "require a lane, but the job has none"),
+        (
+            {"lane_by": "shpo"},
+            "lane_by='shpo' must name a parameter that is passed when job 'bad' is sent; nearest: 'shop'",
+        ),
+        ({"lane_by": "rest"}, "must name a parameter"),
+        ({"lane_by": "given"}, "must name a parameter"),
+        ({"lane_by": len}, "lane_by (a parameter name) must be str"),
         ({"lane": "a", "lane_limit": 0}, "lane_limit must be from 1"),
         ({"lane": "a", "lane_limit": 1.5}, "lane_limit must be an integer"),
         ({"lane": "a", "lane_rate": 10}, "lane_rate must be a string such as '10/s'"),
@@ -161,7 +164,7 @@ def test_jobs_that_share_lanes_must_declare_the_same_limits(mq: EchoMQ, queue: s
     def other(order: int) -> None: ...
 
     both = "'sync' (lane_limit=2, lane_rate='10/1s') and 'other' (lane_limit=3) share lanes"
-    with pytest.raises(JobDefinitionError, match=re.escape(both) + ".*another lane="):
+    with pytest.raises(JobDefinitionError, match=re.escape(both) + ".*a different lane="):
         mq.job(name="other", lane_by="order", lane_limit=3)(other)
     with pytest.raises(JobDefinitionError, match=re.escape(both)):
         mq.remote("other", lane_by="order", lane_limit=3)
@@ -175,9 +178,9 @@ def test_jobs_that_share_lanes_must_declare_the_same_limits(mq: EchoMQ, queue: s
 def test_remote_job_applies_its_declared_lane_limits(mq: EchoMQ) -> None:
     untyped = mq.remote("sync", lane_by="shop", lane_limit=2, lane_rate="10/s")
     untyped.enqueue(1, shop="untyped")
-    with pytest.raises(InvalidInputError, match="which names its lane, is missing: give it as a keyword"):
+    with pytest.raises(InvalidInputError, match="which names its lane, is missing: pass it as a keyword argument"):
         untyped.enqueue("acme")
-    with pytest.raises(JobDefinitionError, match="lane_by='shop' is no parameter"):
+    with pytest.raises(JobDefinitionError, match="lane_by='shop' must name a parameter"):
         untyped(lambda page: None)
     untyped(lambda shop: None).enqueue("typed")
     assert limits(mq) == {"untyped": OF_CODE, "typed": OF_CODE}
@@ -213,7 +216,7 @@ def test_a_callback_cannot_have_lane_by(mq: EchoMQ, server: Server, caplog: pyte
     def fails() -> None:
         raise OSError
 
-    refusal = "names job 'alert', which has lane_by, but a callback's only argument is its record"
+    refusal = "names job 'alert', which has lane_by, but a callback's only argument is a Success or Failure"
     with pytest.raises(JobDefinitionError, match=refusal):
         mq.job(name="direct", on_dead=alert)(lambda: None)
     with pytest.raises(JobDefinitionError, match=refusal):
@@ -300,5 +303,5 @@ def test_eager_mode_ignores_lane_rate_and_pause_but_rejects_pause_lane_outside_a
     laned, flat = mq.job(name="laned", lane="a", lane_rate="1/1h")(pull), mq.job(name="flat")(pull)
     with mq.eager(raise_errors=True):
         assert [laned.enqueue().state() for _ in range(2)] == [State.COMPLETED] * 2
-        with pytest.raises(InvalidInputError, match="pause_lane: job 'flat' is in no lane"):
+        with pytest.raises(InvalidInputError, match="cannot pause the lane of job 'flat', because it has none"):
             flat.enqueue()

@@ -214,9 +214,9 @@ def test_colliding_id_is_regenerated_for_a_send_with_options(mq: EchoMQ, send, m
         ({"max_attempts": "5"}, InvalidInputError, "max_attempts must be an integer, not str"),
         ({"max_attempts": True}, InvalidInputError, "max_attempts must be an integer"),
         ({"expires": "5"}, InvalidInputError, "expires must be a timedelta or a number"),
-        ({"expires": timedelta(0)}, InvalidInputError, "expires needs a span of time above zero, not 0 s"),
+        ({"expires": timedelta(0)}, InvalidInputError, "expires needs a positive duration, not 0 s"),
         ({"timeout": True}, InvalidInputError, "timeout must be a timedelta or a number"),
-        ({"timeout": -HOUR}, InvalidInputError, "timeout needs a span of time above zero, not -3600 s"),
+        ({"timeout": -HOUR}, InvalidInputError, "timeout needs a positive duration, not -3600 s"),
         ({"meta": ["a"]}, InvalidInputError, "meta must be a mapping, not list"),
         ({"meta": {"a": object()}}, InvalidInputError, r"meta cannot be serialised: at \['a'\]"),
         ({"meta": {1: "a"}}, InvalidInputError, "meta cannot be serialised: the key 1 is an int"),
@@ -237,9 +237,9 @@ def test_invalid_option_is_rejected_by_the_options_call(mq: EchoMQ, queue: str, 
     [
         (lambda: Dedup(""), "deduplication key must be a non-empty string of printable characters, not ''"),
         (lambda: Dedup(5), "deduplication key must be str, not int: 5"),
-        (lambda: Dedup("k", window="60"), "the window of a Dedup must be a timedelta or a number of seconds"),
-        (lambda: Dedup("k", window=timedelta(0)), "the window of a Dedup needs a span of time above zero"),
-        (lambda: Dedup("k", replace="yes"), "replace of a Dedup must be True or False, not 'yes'"),
+        (lambda: Dedup("k", window="60"), "Dedup's window must be a timedelta or a number of seconds"),
+        (lambda: Dedup("k", window=timedelta(0)), "Dedup's window needs a positive duration"),
+        (lambda: Dedup("k", replace="yes"), "Dedup's replace must be True or False, not 'yes'"),
     ],
 )
 def test_dedup_rejects_invalid_arguments(make: Callable[[], object], why: str) -> None:
@@ -257,7 +257,7 @@ def test_setting_the_due_time_twice_is_rejected(send) -> None:
     timed: list[TimedJob[Any, Any]] = [send.at(when), send.after(hours=1), send.options(lane="a").at(when).options()]
     for bound in timed:
         for again in ("at", "after"):
-            with pytest.raises(InvalidInputError, match="'send' has its time already: give either"):
+            with pytest.raises(InvalidInputError, match="'send' already has a run time: use only one of"):
                 getattr(bound, again)(when)
 
 

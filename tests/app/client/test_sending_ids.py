@@ -89,7 +89,7 @@ async def test_find_searches_all_queues_and_requires_a_queue_if_ambiguous(
         found = await stranger.afind("order")
         assert (found.id, found.queue) == (far.id, far.queue)
     near = await ship.options(own_id="order").aenqueue(2)
-    with pytest.raises(InvalidInputError, match=f"in the queues {queue}, {queue}-other: choose one with queue="):
+    with pytest.raises(InvalidInputError, match=rf"several queues \({queue}, {queue}-other\): choose one with queue="):
         await mq.afind("order")
     assert (await mq.afind("order", queue=queue)).id == near.id
 

@@ -220,7 +220,7 @@ def test_unknown_callback_name_raises_job_definition_error(mq: EchoMQ) -> None:
     mq.job(name="success")(lambda reported: None)
     mq.job(name="work", on_dead="sucess")(lambda: None)
     assert refusal(mq).startswith(
-        "on_dead of job 'work' names 'sucess', which is no job of this app; there are: 'success'"
+        "on_dead of job 'work' names 'sucess', which is not a job of this app; nearest: 'success'"
     )
 
 
@@ -258,7 +258,7 @@ def test_self_referencing_or_non_job_callback_is_refused() -> None:
     mq = EchoMQ("valkey://localhost")
     for word in ("on_success", "on_failure", "on_dead"):
         itself: Any = {word: "work"}
-        with pytest.raises(JobDefinitionError, match="job 'work' is its own callback"):
+        with pytest.raises(JobDefinitionError, match="job 'work' cannot be its own callback"):
             mq.job(name="work", **itself)(lambda reported: None)
     wrong: Any = 5
     with pytest.raises(JobDefinitionError, match="on_failure must be a job or the name of one, not 5"):

@@ -214,7 +214,7 @@ def test_non_callable_hook_raises_invalid_input_error(wrong: Any) -> None:
 
 
 def test_lifespan_must_be_a_generator_yielding_a_mapping_or_none(mq: EchoMQ) -> None:
-    with pytest.raises(InvalidInputError, match="a lifespan is a function that yields once"):
+    with pytest.raises(InvalidInputError, match="a lifespan function must yield once"):
         mq.lifespan(lambda: None)
 
     @mq.lifespan

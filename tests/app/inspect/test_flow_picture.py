@@ -111,7 +111,7 @@ def test_long_chain_is_summarized_and_its_error_begins_with_the_root_cause(jobs)
     with pytest.raises(JobFailed) as raised:
         sent.get(0)
     for error in (raised.value, pickle.loads(pickle.dumps(raised.value))):
-        assert str(error) == f"{cause}; job {sent.job.id} (publish) of {sent.job.queue} died with it"
+        assert str(error) == f"{cause}; job {sent.job.id} (publish) in queue {sent.job.queue} died as a result"
     assert (sent.job.info().cause, raised.value.error.count(" failed: ")) == (cause, 99)
 
 

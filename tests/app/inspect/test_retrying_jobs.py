@@ -132,7 +132,7 @@ def test_failures_logs_a_queue_that_was_not_read_to_the_end_and_has_no_group(mq,
     dead(mq, "OSError: down")
     dead(mq, "cancelled")
     assert mq.inspect.failures(scan=1) == []
-    assert "but it has more: raise scan=" in caplog.text
+    assert "which has more jobs; increase scan=" in caplog.text
 
 
 def test_recent_deaths_stay_a_lower_bound_after_their_list_has_overflowed(mq, queue):

@@ -197,7 +197,9 @@ def test_a_queue_that_the_app_declares_is_served(server: Server, queue: str) -> 
         burst(mq)
         assert seen == [f"{queue}-ops", queue]
         assert Worker(mq).queues == (queue, f"{queue}-ops")
-        with pytest.raises(InvalidInputError, match=rf"no job is in queue '{queue}-opps'; .*'{queue}-ops'"):
+        with pytest.raises(
+            InvalidInputError, match=rf"no job function of this app uses queue '{queue}-opps' .*'{queue}-ops'"
+        ):
             Worker(mq, queues=[f"{queue}-opps"])
 
 

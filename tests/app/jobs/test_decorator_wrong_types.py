@@ -91,11 +91,11 @@ def test_drain_flags_reject_non_booleans(word: str) -> None:
         (worker, {"queues": 5}, r"^queues must be a list of names, or a dict of names and weights, not 5$"),
         (worker, {"address": "tasks:mq"}, r"^address must be an Address, as in Address\('tasks:mq'\)"),
         (partial(supervisor, "tasks:mq"), {"grace": "5"}, r"^grace must be a timedelta or a number"),
-        (every, {"args": "all"}, r"^args of a schedule must be a list of arguments, as in args=\[5\], not 'all'$"),
-        (every, {"args": 5}, r"^args of a schedule must be a list"),
-        (cron, {"args": None}, r"^args of a schedule must be a list"),
-        (every, {"kwargs": 5}, r"^kwargs of a schedule must be a mapping of names to arguments, not 5$"),
-        (cron, {"kwargs": {5: "to"}}, r"^kwargs of a schedule must be a mapping of names"),
+        (every, {"args": "all"}, r"^a schedule's args must be a list of arguments, as in args=\[5\], not 'all'$"),
+        (every, {"args": 5}, r"^a schedule's args must be a list"),
+        (cron, {"args": None}, r"^a schedule's args must be a list"),
+        (every, {"kwargs": 5}, r"^a schedule's kwargs must be a mapping of names to arguments, not 5$"),
+        (cron, {"kwargs": {5: "to"}}, r"^a schedule's kwargs must be a mapping of names"),
         (asserting, {"lane": 5}, r"^lane must be str, not int: 5$"),
     ],
 )
@@ -109,7 +109,7 @@ def test_wrong_type_error_names_the_option_and_the_expected_type(
 
 @pytest.mark.parametrize("wrong", [5, None, "", b"nightly", UNTYPED])
 def test_schedule_name_must_be_a_non_empty_string(wrong: Any) -> None:
-    with pytest.raises(InvalidInputError, match=r"^the name of a schedule must be text, at least one character"):
+    with pytest.raises(InvalidInputError, match=r"^the name of a schedule must be a non-empty string"):
         app().schedule(wrong)
 
 

@@ -311,7 +311,7 @@ async def test_blocking_progress_call_in_an_async_job_warns(mq: EchoMQ, working)
         (True, "progress must be a number or a string, not bool"),
         ({"a": 1}, "progress must be a number or a string, not dict"),
         (float("nan"), "progress must be a finite number"),
-        ("\ud800", "progress is no text"),
+        ("\ud800", "progress cannot be encoded as UTF-8"),
     ],
 )
 async def test_invalid_progress_value_fails_the_job_with_invalid_input_error(
@@ -339,5 +339,5 @@ async def test_non_string_log_line_fails_the_job(mq: EchoMQ, working, dead_rows:
     async with working():
         await state_is(job, State.DEAD)
     (row,) = await asyncio.to_thread(dead_rows)
-    assert row["last_error"].startswith(b"InvalidInputError: a log line must be text, not int: 5")
+    assert row["last_error"].startswith(b"InvalidInputError: a log line must be a string, not int: 5")
     await mq.aclose()

@@ -113,7 +113,7 @@ class Thing:
         (Thing.method, "looks like a method"),
         (5, "is not a function"),
         ("send", "is not a function"),
-        (lambda: None, "no name of its own"),
+        (lambda: None, "has no name: set one"),
     ],
 )
 def test_classes_methods_unnamed_lambdas_and_non_callables_are_rejected(mq: EchoMQ, function, why) -> None:
@@ -126,7 +126,7 @@ def test_decorating_a_job_twice_is_rejected(mq: EchoMQ) -> None:
     @mq.job
     def work() -> None: ...
 
-    with pytest.raises(JobDefinitionError, match="is a job already"):
+    with pytest.raises(JobDefinitionError, match="is already a job"):
         mq.job(work)
 
 
@@ -194,7 +194,7 @@ def test_invalid_job_option_is_rejected_with_a_specific_message(mq: EchoMQ, opti
 @pytest.mark.parametrize(
     ("options", "why"),
     [
-        ({"url": "http://localhost"}, "is not a server's URL"),
+        ({"url": "http://localhost"}, "is not a server URL"),
         ({"url": "valkey://localhost", "home": "x"}, "url cannot be combined with home or durable"),
         ({"url": "valkey://localhost", "durable": True}, "url cannot be combined with home or durable"),
         ({"default_queue": "a b"}, "queue name"),

@@ -326,7 +326,7 @@ def test_before_enqueue_aborts_the_send_by_raising_and_cannot_be_async(mq: EchoM
     mq.middleware(Refuses())
     with pytest.raises(PermissionError, match="work"):
         job_of(mq, "plain", lambda: None).enqueue()
-    with pytest.raises(InvalidInputError, match="must be plain"):
+    with pytest.raises(InvalidInputError, match="must be a plain function"):
         MiddlewareStack([Awaits()])
 
 

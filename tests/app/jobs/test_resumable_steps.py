@@ -233,7 +233,9 @@ def test_a_failure_that_is_caught_outside_its_step_gets_a_warning_at_the_next_wa
     work.enqueue()
     with caplog.at_level(logging.WARNING):
         burst(mq)
-    assert "step 'parse' has raised, so it runs again after sleep 'nap'" in caplog.text
+    assert (
+        "step 'parse' raised an exception and was not recorded, so it will run again after sleep 'nap'" in caplog.text
+    )
 
 
 def test_steps_may_overlap_and_nest(mq: EchoMQ) -> None:

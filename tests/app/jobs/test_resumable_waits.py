@@ -203,7 +203,7 @@ def test_wait_inside_or_concurrent_with_a_step_or_task_makes_the_job_dead(mq: Ec
         (lambda job: job.sleep(5), "sleep takes a name and a time"),
         (lambda job: job.sleep("nap", datetime(2030, 1, 1)), "is naive"),  # noqa: DTZ001
         (lambda job: job.receive("paid", timeout=5), "'paid' is not a signal"),
-        (lambda job: job.receive(PAID, timeout=None), "math.inf to wait for ever"),
+        (lambda job: job.receive(PAID, timeout=None), "math.inf to wait forever"),
     ],
 )
 def test_invalid_sleep_or_receive_arguments_fail_the_job_with_the_reason(mq: EchoMQ, wait, why: str) -> None:

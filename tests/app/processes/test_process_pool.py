@@ -362,7 +362,9 @@ def test_process_job_is_refused_if_the_app_is_not_importable(server: Server, que
 def test_process_option_is_refused_for_coroutines_and_non_boolean_values(mq: EchoMQ) -> None:
     async def coroutine() -> None: ...
 
-    with pytest.raises(errors.JobDefinitionError, match="'c' is a coroutine: process=True is for plain functions"):
+    with pytest.raises(
+        errors.JobDefinitionError, match="'c' is an async function, but process=True works only with plain"
+    ):
         mq.job(name="c", process=True)(coroutine)
     with pytest.raises(InvalidInputError, match="process must be True or False, not 1"):
         mq.job(name="c", process=1)  # type: ignore[call-overload]  # what no type checker lets through

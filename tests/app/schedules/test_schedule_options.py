@@ -22,43 +22,52 @@ NAIVE = NOW.replace(tzinfo=None)
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({}, "every needs a span of time"),
-        ({"hours": 0}, "every needs a period above zero"),
+        ({}, "every needs a duration"),
+        ({"hours": 0}, "every needs a positive period"),
         ({"seconds": 0.0001}, "every needs a whole number of milliseconds"),
-        ({"hours": 1, "tz": "Europe/Berlin"}, r"every\(...\) takes no tz: .*use cron\('0 9 \* \* \*', tz=...\)"),
+        (
+            {"hours": 1, "tz": "Europe/Berlin"},
+            r"every\(...\) accepts tz only with exclude, .*use cron\('0 9 \* \* \*', tz=...\)",
+        ),
         ({"hours": 1, "anchor": NAIVE}, "anchor takes an aware datetime, .* is naive"),
         ({"hours": 1, "start": NAIVE}, "start takes an aware datetime, .* is naive"),
         ({"hours": 1, "end": NAIVE}, "end takes an aware datetime, .* is naive"),
         ({"hours": 1, "anchor": "2026-01-01"}, "anchor takes an aware datetime, not str"),
         ({"hours": 1, "first_in": "5"}, "first_in must be a timedelta"),
-        ({"hours": 1, "first_in": HOUR, "anchor": NOW}, "takes first_in, .* or anchor, an instant, but not both"),
-        ({"hours": 1, "first_in": HOUR, "start": NOW}, "takes first_in, .* or start, an instant, but not both"),
-        ({"hours": 1, "jitter": 3_601}, "jitter of 3601 s is longer than the shortest period of its slots, 3600 s"),
-        ({"hours": 1, "jitter": timedelta(days=1)}, "jitter of 86400 s is longer"),
+        ({"hours": 1, "first_in": HOUR, "anchor": NOW}, "takes either first_in .* or anchor .*, not both"),
+        ({"hours": 1, "first_in": HOUR, "start": NOW}, "takes either first_in .* or start .*, not both"),
+        (
+            {"hours": 1, "jitter": 3_601},
+            "jitter is 3601 s, but must not exceed the shortest gap between the schedule's runs, 3600 s",
+        ),
+        ({"hours": 1, "jitter": timedelta(days=1)}, "jitter is 86400 s, but must not exceed"),
         ({"hours": 1, "jitter": -1}, "jitter must be zero or more"),
-        ({"hours": 1, "jitter": float("nan")}, "jitter must be a span of time in seconds, not nan"),
-        ({"hours": 1, "jitter": "30"}, "jitter must be seconds or a timedelta, not str"),
-        ({"hours": 1, "jitter": True}, "jitter must be seconds or a timedelta, not bool"),
+        ({"hours": 1, "jitter": float("nan")}, "jitter must be a finite number of seconds, not nan"),
+        ({"hours": 1, "jitter": "30"}, "jitter must be a number of seconds or a timedelta, not str"),
+        ({"hours": 1, "jitter": True}, "jitter must be a number of seconds or a timedelta, not bool"),
         ({"hours": 1, "catch_up": "all"}, r"catch_up must be 'skip', 'one' or CatchUp.all\(limit\)"),
         ({"hours": 1, "catch_up": "on"}, "catch_up must be 'skip', 'one' or"),
         ({"hours": 1, "catch_up": 3}, "catch_up must be 'skip', 'one' or"),
         ({"hours": 1, "catch_up": ("all", 0)}, "the limit of catch_up must be from 1 to 1000, not 0"),
         ({"hours": 1, "catch_up": ("all", 1_001)}, "the limit of catch_up must be from 1 to 1000"),
-        ({"hours": 1, "catch_up": ("skip", 5)}, "'skip' and 'one' take none"),
+        ({"hours": 1, "catch_up": ("skip", 5)}, "'skip' and 'one' do not accept one"),
         ({"hours": 1, "overlap": "queue"}, "overlap must be 'allow', 'skip', 'wait' or 'cancel', not 'queue'"),
-        ({"hours": 1, "overlap": "skip", "catch_up": ("all", 5)}, r"catch_up=all\(5\) admits several .*allow overlap"),
-        ({"hours": 1, "start": NOW, "end": NOW - HOUR}, "start .* lies after end .*: exchange them"),
-        ({"hours": 1, "overlap": "wait", "catch_up": ("all", 5)}, "overlap='wait' forbids that"),
-        ({"hours": 1, "after_end": True, "anchor": NOW}, "leave anchor out"),
-        ({"hours": 1, "after_end": True, "overlap": "skip"}, "leave overlap out"),
-        ({"hours": 1, "after_end": True, "catch_up": "one"}, "leave catch_up out"),
+        (
+            {"hours": 1, "overlap": "skip", "catch_up": ("all", 5)},
+            r"catch_up=all\(5\) starts several .*overlap='allow'",
+        ),
+        ({"hours": 1, "start": NOW, "end": NOW - HOUR}, "start .* is after end .*: swap them"),
+        ({"hours": 1, "overlap": "wait", "catch_up": ("all", 5)}, "which overlap='wait' forbids"),
+        ({"hours": 1, "after_end": True, "anchor": NOW}, "remove anchor"),
+        ({"hours": 1, "after_end": True, "overlap": "skip"}, "remove overlap"),
+        ({"hours": 1, "after_end": True, "catch_up": "one"}, "remove catch_up"),
         ({"hours": 1, "after_end": 1}, "after_end must be True or False"),
         ({"hours": 1, "max_runs": 0}, "max_runs must be from 1 to"),
         ({"hours": 1, "max_runs": 1.5}, "max_runs must be an integer"),
         ({"hours": 1, "paused": "yes"}, "paused must be True or False"),
         (
             {"hours": 5, "anchor": NOW, "start": NOW + HOUR, "end": NOW + 2 * HOUR},
-            r"no slot lies from start to end: the first one after start is 2026-06-01T17:00:00\+00:00",
+            r"no run between start and end; first run after start: 2026-06-01T17:00:00\+00:00",
         ),
     ],
 )
@@ -70,22 +79,22 @@ def test_periodic_schedule_refuses_invalid_or_conflicting_options(options: dict[
 @pytest.mark.parametrize(
     ("line", "options", "message"),
     [
-        ("0 0 30 2 *", {}, "never comes"),
+        ("0 0 30 2 *", {}, "would never run"),
         ("61 * * * *", {}, "'61' as its minute"),
-        ("*/61 * * * *", {}, "'[*]/61' as its minute: a step is from 1 to 60"),
+        ("*/61 * * * *", {}, "'[*]/61' as its minute: a step must be from 1 to 60"),
         (5, {}, "a cron line must be text"),
         ("@daily", {"tz": "Europe/Berln"}, "nearest: Europe/Berlin"),
         ("@daily", {"tz": 2}, "tz must be the IANA name of a zone"),
-        ("@daily", {"anchor": NOW}, r"cron\(...\) takes no anchor: its line says when"),
+        ("@daily", {"anchor": NOW}, r"cron\(...\) does not accept anchor: the cron line sets the times"),
         (
             "@daily",
             {"first_in": HOUR},
-            r"cron\(...\) takes no first_in: .*start=... gives a cron line its first instant",
+            r"cron\(...\) does not accept first_in: .*start=... to delay the first run",
         ),
-        ("0 9,10 * * *", {"jitter": 3_601}, "shortest period of its slots, 3600 s"),
-        ("*/5 * * * *", {"jitter": HOUR}, "shortest period of its slots, 300 s"),
-        ("@daily", {"start": NOW, "end": NOW + HOUR}, "the first one after start is 2026-06-02T00:00:00"),
-        ("0 0 29 2 *", {"start": NOW, "end": NOW + 365 * 24 * HOUR}, "the first one after start is 2028-02-29"),
+        ("0 9,10 * * *", {"jitter": 3_601}, "shortest gap between the schedule's runs, 3600 s"),
+        ("*/5 * * * *", {"jitter": HOUR}, "shortest gap between the schedule's runs, 300 s"),
+        ("@daily", {"start": NOW, "end": NOW + HOUR}, "first run after start: 2026-06-02T00:00:00"),
+        ("0 0 29 2 *", {"start": NOW, "end": NOW + 365 * 24 * HOUR}, "first run after start: 2028-02-29"),
     ],
 )
 def test_cron_refuses_invalid_lines_and_conflicting_options(line: Any, options: dict[str, Any], message: str) -> None:
@@ -96,13 +105,15 @@ def test_cron_refuses_invalid_lines_and_conflicting_options(line: Any, options: 
 def test_unknown_keyword_raises_type_error_with_a_suggestion() -> None:
     with pytest.raises(TypeError, match=r"every\(\) got an unexpected keyword argument 'jiter'; did you mean jitter\?"):
         every_timing(HOUR, {"jiter": 5})  # type: ignore[typeddict-unknown-key]
-    with pytest.raises(TypeError, match=r"cron\(\) got an unexpected keyword argument 'zzz'; it takes tz, jitter"):
+    with pytest.raises(
+        TypeError, match=r"cron\(\) got an unexpected keyword argument 'zzz'; valid keywords are tz, jitter"
+    ):
         cron_timing("@daily", {"zzz": 5})  # type: ignore[typeddict-unknown-key]
 
 
 def test_schedule_is_refused_unless_its_expiry_is_longer_than_its_jitter() -> None:
     mq = EchoMQ("valkey://localhost:1", default_queue="a")
-    said = "expires of 30 s counts from the slot, and its jitter can put an occurrence off by 30 s"
+    said = "expires is 30 s and counts from the scheduled time, but jitter can delay a run by 30 s"
 
     @mq.job
     def send() -> None: ...
@@ -139,7 +150,7 @@ def test_datetimes_are_counted_and_compared_as_instants() -> None:
     earlier = datetime(2025, 10, 26, 2, 45, tzinfo=ZoneInfo("Europe/Berlin"))
     later = earlier.replace(minute=15, fold=1)
     Every(HOUR, start=earlier, end=later)
-    with pytest.raises(InvalidInputError, match="lies after end"):
+    with pytest.raises(InvalidInputError, match="is after end"):
         Every(HOUR, start=later, end=earlier)
 
 
@@ -173,7 +184,7 @@ def one_argument(whom: str) -> None: ...
 WRONG: list[tuple[Callable[[EchoMQ], object], str]] = [
     (lambda mq: mq.job(schedule=5), r"schedule must be Every\(hours=1\), Cron\(.*\) or a list of these, not 5"),
     (lambda mq: mq.job(schedule=["@daily"]), "or a list of these, not '@daily'"),
-    (lambda mq: mq.job(schedule=[Every(HOUR), Cron("@daily")]), "two schedules of a job have one name, the job's own"),
+    (lambda mq: mq.job(schedule=[Every(HOUR), Cron("@daily")]), "two schedules of a job have the same default name"),
     (lambda mq: mq.job(schedule=[Every(HOUR, name="a"), Every(HOUR, name="a")]), "have the name 'a'"),
     (
         lambda mq: mq.job(schedule=Every(HOUR))(one_argument),

@@ -399,7 +399,7 @@ mq.job(name="fails_apart", max_attempts=1, process=True)(fail)
 def test_preload_is_refused_with_reload() -> None:
     done = cli("worker", "tasks:mq", "--preload", "--reload")
     assert done.returncode == 2
-    assert "--preload imports the app once and --reload at every change" in done.stderr
+    assert "--preload and --reload cannot be combined: --preload imports the app only once" in done.stderr
 
 
 def test_preload_is_refused_outside_linux_before_the_app_is_imported(monkeypatch: pytest.MonkeyPatch) -> None:

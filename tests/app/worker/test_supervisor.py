@@ -171,7 +171,7 @@ def test_workers_finish_their_jobs_and_exit_when_the_supervisor_is_killed(
     ("options", "code", "said"),
     [
         (("--queue", "nowhere"), 2, "no job function of this app uses queue 'nowhere'"),
-        (("--queue", "mail=much"), 2, "'much' is not a weight"),
+        (("--queue", "mail=much"), 2, "the weight must be a whole number of 1 or more, not 'much'"),
         (("--url", "valkey://localhost:1", "--burst"), 1, "cannot connect to localhost:1"),
     ],
 )

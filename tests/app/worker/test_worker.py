@@ -298,7 +298,7 @@ def test_invalid_backoff_delay_is_logged_and_the_job_still_retries(
     fails.enqueue()
     burst(mq)
     assert counts(mq, queue).schedule == 1
-    assert "gives no delay" in caplog.text
+    assert "did not return a valid delay" in caplog.text
 
 
 @pytest.mark.parametrize("kind", ["plain", "coroutine"])

@@ -86,7 +86,7 @@ def test_json_output_lists_the_scenarios_selected_with_only(run_cli: Any) -> Non
 @pytest.mark.parametrize(
     ("argv", "code", "message"),
     [
-        (("--only", "clam"), 2, "echomq: no scenario is named 'clam'; the nearest: claim"),
+        (("--only", "clam"), 2, "echomq: no scenario is named 'clam'; nearest: claim"),
         (("--wire", "5"), 2, "echomq: --wire 5: the value must be 4 (scripts), 6 (native commands) or auto"),
         (
             ("unix:///nowhere/s?wire=5",),
@@ -129,7 +129,7 @@ def test_failed_scenario_prints_the_observed_result_and_exits_1(
     first, second, total = text.splitlines()
     assert first.startswith("ok   claim ")
     assert second.startswith("FAIL metrics ")
-    assert " Seen instead: " in second
+    assert " Failure: " in second
     assert ": 1 ok, 1 failed, 0 skipped" in total
     read = json.loads("{" + rest)
     assert [scenario["status"] for scenario in read["scenarios"]] == ["ok", "fail"]

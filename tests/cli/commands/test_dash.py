@@ -87,10 +87,10 @@ def test_sample_shop_program_serves_its_dashboard_and_opens_the_browser(started)
     [
         (("--host", "0.0.0.0"), "add --password-file FILE"),
         (("--host", ""), "add --password-file FILE"),
-        (("--password-file", "missing"), "cannot be read"),
+        (("--password-file", "missing"), "could not read --password-file 'missing'"),
         (("--password-file", "empty"), "has 0 lines"),
         (("--port", "70000"), "from 0 to 65535"),
-        (("tasks:mq", "--fence", "x"), "leave out --fence"),
+        (("tasks:mq", "--fence", "x"), "omit --fence"),
     ],
 )
 def test_bad_options_exit_2_before_listening(run_cli, tmp_path, monkeypatch, options, says):

@@ -99,7 +99,7 @@ def test_name_filter_stops_at_the_scan_limit(run_cli: Any, shop: Any) -> None:
     reply = run_cli("jobs", shop.queue, "--name", "needle", "--scan", "3", "--json").json
     assert (reply["jobs"], reply["looked_at"]) == ([], 3)
     assert ids(run_cli("jobs", shop.queue, "--name", "needle", "--limit", "1", "--json").json) == [needle]
-    assert "2 listed that match, of 7 looked at" in run_cli("jobs", shop.queue, "--name", "needle").out
+    assert "2 listed that match, of 7 examined" in run_cli("jobs", shop.queue, "--name", "needle").out
 
 
 def test_job_name_is_read_from_a_truncated_long_payload(run_cli: Any, shop: Any) -> None:

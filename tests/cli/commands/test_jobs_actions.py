@@ -27,7 +27,7 @@ def test_promote_prompt_counts_the_sleeps_it_will_end(flag: str, run_cli: Any, m
     Worker(mq, burst=True).run()
     asked = run_cli("jobs", flag, answer="n\n")
     assert f"Run 2 jobs of queue {later.queue} (2 scheduled) now? For 1 job, this ends a sleep" in asked.err
-    assert run_cli("jobs", flag, "--yes").lines == ["2 jobs made due now"]
+    assert run_cli("jobs", flag, "--yes").lines == ["2 jobs moved up to run now"]
     Worker(mq, burst=True).run()
     assert (sleeper.state(), later.info().attempts) == (State.COMPLETED, 1)
 
@@ -44,7 +44,7 @@ def test_retry_prompt_counts_related_flow_jobs_and_cancelled_jobs(run_cli: Any, 
     assert run_cli("queues", "--json").json["total"]["awaiting_children"] == 1
     assert parent.id in run_cli("jobs", "--state", "awaiting_children").out
     child.cancel()
-    assert "took along 1 more dead job of its flow" in run_cli("job", child.id, "--retry").out
+    assert "also retried 1 other dead job in its flow" in run_cli("job", child.id, "--retry").out
 
 
 def test_name_filter_without_matches_hints_at_the_full_name(run_cli: Any, shop: Any) -> None:
@@ -65,7 +65,7 @@ def test_lanes_and_schedules_commands_list_all_queues_by_default(run_cli: Any, m
     assert [(each["name"], each["last_died"]) for each in listed] == [("sooner", True), ("later", False)]
     assert "ago, died" in run_cli("schedules").lines[1]
     assert run_cli("schedules", "other", "sooner", "--remove").code == 0
-    assert run_cli("schedules").lines[-1] == "1 listed, of 1 schedule in all queues"
+    assert run_cli("schedules").lines[-1] == "listed 1 of 1 schedule in all queues"
 
 
 def test_action_prompt_and_result_show_the_since_time_in_utc(run_cli: Any, shop: Any) -> None:
@@ -77,4 +77,4 @@ def test_action_prompt_and_result_show_the_since_time_in_utc(run_cli: Any, shop:
 
 def test_error_filter_with_a_wildcard_and_no_matches_prints_a_hint(run_cli: Any, shop: Any) -> None:
     shop.put()
-    assert "the whole error of a group" in run_cli("jobs", "--error", "order *", "--remove").err
+    assert "only if --error is a complete error" in run_cli("jobs", "--error", "order *", "--remove").err

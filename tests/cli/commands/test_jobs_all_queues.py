@@ -26,7 +26,7 @@ def test_actions_by_name_confirm_the_count_and_spare_other_jobs(run_cli: Any, op
     assert run_cli("jobs", "--remove", "--json").code == 2
     for flag, outcome in (
         ("--cancel", "cancelled"),
-        ("--retry", "retried; 2 had been cancelled"),
+        ("--retry", "retried; 2 of these jobs had been cancelled"),
         ("--remove", "removed"),
     ):
         assert run_cli("jobs", "--name", "send", flag, answer="y\n").lines == [f"2 jobs {outcome}"]

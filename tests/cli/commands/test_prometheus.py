@@ -40,7 +40,7 @@ def test_port_in_use_exits_1_with_one_line(server: Server) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         done = cli("prometheus", "--url", server.url, "--port", str(taken.getsockname()[1]))
     assert (done.returncode, done.stderr.count("\n")) == (1, 1)
-    assert "give another --port" in done.stderr
+    assert "pass a different --port" in done.stderr
 
 
 @pytest.mark.slow

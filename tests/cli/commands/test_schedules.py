@@ -78,7 +78,7 @@ def test_cancel_deletes_the_schedule(run_cli: Any, shop: Any, digest: int) -> No
     assert run_cli("schedules", shop.queue, "digest", "--cancel").code == 0
     assert shop.raw.execute("EXISTS", shop.keys.repeat, shop.keys.repeat_record("digest")) == 0
     shop.put()
-    assert run_cli("schedules", shop.queue).lines == [f"0 listed, of 0 schedules in queue {shop.queue}"]
+    assert run_cli("schedules", shop.queue).lines == [f"listed 0 of 0 schedules in queue {shop.queue}"]
 
 
 def test_unknown_schedule_error_suggests_the_nearest_name(run_cli: Any, shop: Any, digest: int) -> None:
@@ -167,7 +167,7 @@ def test_now_flag_exits_1_while_an_unfinished_run_holds_the_dedup_key(run_cli: A
     assert shop.run(cron.put(shop.queue, "once", once, ScheduleRecords(0, None, None), slot_ms=2**52, due_ms=2**52))
     assert run_cli("schedules", shop.queue, "once", "--now").code == 0
     result = run_cli("schedules", shop.queue, "once", "--now")
-    assert (result.code, "has an unfinished job with its key: JOB" in result.err) == (1, True)
+    assert (result.code, "was not run, because the unfinished job JOB" in result.err) == (1, True)
     assert shop.raw.execute("ZCARD", shop.keys.pending) == 1
 
 
@@ -235,11 +235,11 @@ def test_backfill_parses_its_times_in_the_schedules_time_zone(run_cli: Any, shop
     said = " ".join(run_cli(*sales, "2025-03-01", "2025-03-03 0:01", "--at-once", "2").out.split())
     assert said.endswith(
         "sent 1 job to lane backfill:sales, for Sat 2025-03-01 00:00:00 JST to Mon 2025-03-03 00:00:00 JST; "
-        "2 slots had one already"
+        "2 scheduled times already had a job"
     )
     assert run_cli("lanes", shop.queue, "--json").json["lanes"][0]["limit"] == 2
     assert run_cli(*sales, "7d", "now", "--json").json["added"] == 7
-    assert "no past slot" in run_cli(*sales, "2999-01-01", "2999-02-01").out
+    assert "no past scheduled time" in run_cli(*sales, "2999-01-01", "2999-02-01").out
 
 
 def test_invalid_backfill_arguments_exit_2_and_send_nothing(run_cli: Any, shop: Any, sales: Any) -> None:
@@ -249,7 +249,7 @@ def test_invalid_backfill_arguments_exit_2_and_send_nothing(run_cli: Any, shop: 
         (*sales, "9999w", "now"): "more than 10,000 scheduled times",
         (*sales, "2d", "1d", "--now"): "cannot be combined",
         (*sales, "2d", "1d", "--at-once", "0"): "--at-once",
-        (*sales[:3], "--at-once", "2"): "needs --backfill",
+        (*sales[:3], "--at-once", "2"): "can be used only with --backfill",
         (*sales[:2], "--backfill", "2d", "1d"): "NAME --backfill FROM TO",
         (*sales[:2], "sails", "--backfill", "2d", "1d"): "nearest",
     }

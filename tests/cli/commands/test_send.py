@@ -58,14 +58,16 @@ def test_at_and_in_flags_schedule_the_job_for_later(send: Any, shop: Any) -> Non
     )
     job_id = send("mail", "a", "--in", "1h30m", "--dedup", "k", "--json").json["id"]
     assert json.loads(shop.row(job_id)["payload"])["delay_ms"] == 5_400_000
-    assert f"nothing was sent: {job_id}" in send("mail", "a", "--dedup", "k").out
-    assert "it runs at once" in send("mail", "a", "--at", "2020-01-01").err
+    assert f"nothing was sent: job {job_id}" in send("mail", "a", "--dedup", "k").out
+    assert "the job is due immediately" in send("mail", "a", "--at", "2020-01-01").err
 
 
 def test_debounce_throttle_and_meta_flags_apply_to_the_sent_job(send: Any, shop: Any) -> None:
     debounced = ("--debounce", "page:7", "1h", "--max-wait", "2h")
     job_id = send("mail", "a", *debounced, "--json").json["id"]
-    assert "and now these arguments" in send("mail", "b", *debounced, "--meta", "a=b=c", "--meta", '{"n": 1}').out
+    assert (
+        "and will use the new arguments" in send("mail", "b", *debounced, "--meta", "a=b=c", "--meta", '{"n": 1}').out
+    )
     payload = json.loads(shop.row(job_id)["payload"])
     assert (payload["args"], payload["meta"], "latest" in shop.row(job_id)) == (["b"], {"a": "b=c", "n": 1}, True)
     assert "sent tasks.mail" in send("mail", "a", "--throttle", "pager", "1h").out
@@ -90,30 +92,30 @@ def test_cron_and_every_flags_register_and_update_a_schedule(send: Any, run_cli:
     ("words", "says"),
     [
         ("tasks.mial", "nearest: 'tasks.mail'"),
-        ("mail", "it takes to, copies, day="),
+        ("mail", "the job takes to, copies, day="),
         ("mail a many", "argument 'copies' of job 'tasks.mail' is 'many'"),
         ("mail a -5", "put -- before"),
-        ("mail to=a to=b", "given twice"),
+        ("mail to=a to=b", "passed twice"),
         ("mail a --at 9:00 --after 5", "cannot be combined"),
         ("mail a --every 5m", "add --name"),
-        ("mail a --jitter 0", "--jitter needs --cron or --every"),
-        ("mail a --cron @daily --name n --after-end", "--after-end needs --every"),
-        ("mail a --cron @daily --name n --catch-up all", "the most runs"),
-        ("mail a --debounce k soon", "a span such as 30s"),
+        ("mail a --jitter 0", "--jitter can be used only with --cron or --every"),
+        ("mail a --cron @daily --name n --after-end", "--after-end can be used only with --every"),
+        ("mail a --cron @daily --name n --catch-up all", "the maximum number of runs"),
+        ("mail a --debounce k soon", "a duration such as 30s"),
         ("mail a --debounce k 5s --after 5", "cannot be combined"),
         ("mail a --throttle k 5s --dedup k", "both set a key"),
-        ("mail a --max-wait 5s", "--max-wait needs --debounce"),
-        ("mail a --replace", "--replace needs --dedup or --throttle"),
-        ("mail a --meta tenant", "write NAME=TEXT, or a JSON object"),
-        ("mail a --meta [1]", "write NAME=TEXT, or a JSON object"),
+        ("mail a --max-wait 5s", "--max-wait can be used only with --debounce"),
+        ("mail a --replace", "--replace can be used only with --dedup or --throttle"),
+        ("mail a --meta tenant", "must be NAME=TEXT or a JSON object"),
+        ("mail a --meta [1]", "must be NAME=TEXT or a JSON object"),
         ("mail a tags=[1,2,,3]", "not valid JSON: Expecting value: line 1 column 6 (char 5), near '[1,2,,3]'"),
         ("mail a tags=[NaN]", "not valid JSON: JSON is malformed"),
         ('mail a tags=["x"]', "Expected `int`, got `str`"),
         ('mail a --meta {"a"}', "--meta is not valid JSON: Expecting ':' delimiter: line 1 column 5"),
-        ("mail --arg-file to=/no/such/file", "--arg-file '/no/such/file' cannot be read: No such file"),
-        ("mail --arg-file /", "cannot be read: Is a directory"),
-        ("mail to=a --arg-file to=-", "given twice"),
-        ("mail --arg-file - --arg-file tags=-", "standard input twice"),
+        ("mail --arg-file to=/no/such/file", "could not read --arg-file '/no/such/file': No such file"),
+        ("mail --arg-file /", "could not read --arg-file '/': Is a directory"),
+        ("mail to=a --arg-file to=-", "passed twice"),
+        ("mail --arg-file - --arg-file tags=-", "only one argument from standard input"),
         ("mail a --tz Berlin", "Europe/Berlin"),
     ],
 )
@@ -167,7 +169,7 @@ def sent(send: Any, shop: Any, *words: str) -> tuple[Any, Any]:
 
 def test_broken_json_without_an_annotation_is_sent_as_text_with_a_warning(send: Any, shop: Any) -> None:
     assert sent(send, shop, "anything", "raw", "[1") == (["cmF3", "[1"], {})
-    assert "is sent as text, since it is not valid JSON: Expecting ','" in send("anything", "raw", "[1").err
+    assert "will be sent as text, because it is not valid JSON: Expecting ','" in send("anything", "raw", "[1").err
     assert send("mail", "[1").err == send("anything", "raw", "[1]", "word").err == ""
 
 
@@ -183,7 +185,7 @@ def test_arg_file_reads_arguments_from_files(
     assert sent(send, shop, "anything", "--arg-file", "raw", "--arg-file", "list") == (["/wo=", [1, 2]], {})
     assert sent(send, shop, "anything", "raw", "@text", "-") == (["cmF3", "@text", "-"], {})
     assert "line 2 column 4" in send("mail", "a", "--arg-file", "tags=broken").err
-    assert "'raw' is not UTF-8 at byte 0" in send("mail", "--arg-file", "raw").err
+    assert "'raw' is not valid UTF-8 at byte 0" in send("mail", "--arg-file", "raw").err
     monkeypatch.setattr("echomq.cli.job_arguments.MAX_PAYLOAD", 4)
     assert "'day' has over 4 bytes" in send("mail", "--arg-file", "day").err
 
@@ -203,5 +205,5 @@ def test_during_and_days_flags_restrict_the_start_time_in_the_app_time_zone(send
     assert json.loads(shop.row(sent["id"])["payload"])["during"] == "09:00-17:00;mon-fri;Asia/Tokyo;"
     assert datetime.fromtimestamp(sent["run_at_ms"] / 1_000, UTC) == datetime(2040, 1, 9, tzinfo=UTC)
     assert "09:00-17:00 on mon-fri in Asia/Tokyo" in run_cli("job", sent["id"]).out
-    assert "write '09:00-17:00' if it is" in send("mail", "ada", "--during", "9:00-5:00").err
-    assert "--days needs --during" in send("mail", "ada", "--days", "mon").err
+    assert "write '09:00-17:00' if you meant that" in send("mail", "ada", "--during", "9:00-5:00").err
+    assert "--days can be used only with --during" in send("mail", "ada", "--days", "mon").err

@@ -41,8 +41,8 @@ def test_waits_are_counted_listed_and_cancelled(run_cli, mq, queue):
     unpaid, *_ = orders(mq, "signal", "nap:1", "nap:2", "nap:2", "retry")
     _, row, summary = run_cli("waits", "-n", "1").lines
     assert row.split() == [queue, "order", "sleep:nap:2", "2"]
-    assert summary == "1 listed, of 3 waits; signal: 1 job; sleep: 3 jobs"
-    assert "raise --scan" in run_cli("waits", "--scan", "1", "--json").json["warnings"][0]
+    assert summary == "listed 1 of 3 waits; signal: 1 job; sleep: 3 jobs"
+    assert "increase --scan" in run_cli("waits", "--scan", "1", "--json").json["warnings"][0]
     listed = run_cli("jobs", "--waits-for", "signal", "--json").json["jobs"]
     assert [(job["id"], job["waits_for"]) for job in listed] == [(unpaid.id, f"signal:{NAME}")]
     assert run_cli("jobs", "--waits-for", "", "--cancel", "--yes").code == 2

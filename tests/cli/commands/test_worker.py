@@ -131,17 +131,17 @@ def test_a_server_that_cannot_be_reached_ends_a_burst_with_exit_code_1(here: Any
 @pytest.mark.parametrize(
     ("argv", "message"),
     [
-        (["--url", "http://x"], "'http://x' is not a server's URL"),
-        (["--grace", "1e300"], "--grace is 1e+300"),
-        (["--queue", "mail=much"], "--queue 'mail=much': 'much' is not a weight; use a whole number, 1 or more"),
-        (["-q", "mail=2", "-q", "mail=3"], "--queue 'mail=3': 'mail' is named twice; name it once"),
-        (["-q", "mail", "-q", "mail"], "--queue 'mail': 'mail' is named twice; name it once"),
-        (["--strict"], "--strict serves queues in the order in which they are named: give --queue NAME for each"),
+        (["--url", "http://x"], "'http://x' is not a server URL"),
+        (["--grace", "1e300"], "--grace must be a number of seconds from 0 to 86,399,999,913,600, not 1e+300"),
+        (["--queue", "mail=much"], "--queue 'mail=much': the weight must be a whole number of 1 or more, not 'much'"),
+        (["-q", "mail=2", "-q", "mail=3"], "--queue 'mail=3': queue 'mail' is listed twice; list it only once"),
+        (["-q", "mail", "-q", "mail"], "--queue 'mail': queue 'mail' is listed twice; list it only once"),
+        (["--strict"], "--strict serves queues in the order in which they are listed: pass --queue NAME for each"),
         (
             ["--strict", "--queue", "mail=3"],
-            "--strict goes by the order of the queues, not by weights: write --queue mail,",
+            "--strict cannot be combined with queue weights: pass --queue mail without a weight,",
         ),
-        (["--burst", "--reload"], "--burst ends when nothing is left and --reload never ends: leave one of them out"),
+        (["--burst", "--reload"], "--burst and --reload cannot be combined: --burst exits when no job is ready"),
     ],
 )
 def test_invalid_option_exits_2_with_a_text_or_json_error(here: Any, argv: list[str], message: str) -> None:
@@ -168,22 +168,27 @@ def test_usage_error_exits_2_with_one_line(here: Any, argv: list[str]) -> None:
     assert sentence(done)
 
 
+CONCURRENCY_RULE = "--concurrency must be a whole number from 1 to 100000, 'auto', or 'auto:MAX' with MAX in that range"
+GRACE_RULE = "--grace must be a number of seconds (0 or more) or a duration such as 30s, 5m or 1h30m"
+SIZE_RULE = "--max-rss must be a number of bytes, optionally followed by K, M or G (such as 512M)"
+
+
 @pytest.mark.parametrize(
     ("argv", "message"),
     [
-        (["worker", "tasks:mq", "--concurrency", "0"], "'0'; a whole number, from 1 to 100000, is allowed"),
-        (["worker", "tasks:mq", "-c", "200000"], "'200000'; a whole number, from 1 to 100000, is allowed"),
-        (["worker", "tasks:mq", "-c", "many"], "'many'; a whole number, from 1 to 100000, is allowed"),
-        (["worker", "tasks:mq", "-c", "auto:0"], "'auto:0'; a whole number, from 1 to 100000, is allowed, or auto"),
-        (["worker", "tasks:mq", "--grace", "-1"], "'-1'; a number of seconds, 0 or more, is allowed"),
-        (["worker", "tasks:mq", "--grace", "nan"], "'nan'; a number of seconds, 0 or more, is allowed"),
-        (["worker", "tasks:mq", "--grace", "soon"], "'soon'; a number of seconds, 0 or more, is allowed"),
-        (["worker", "tasks:mq", "-p", "0"], "'0'; a whole number, from 1 to 1000, is allowed"),
-        (["worker", "tasks:mq", "--pool", "0"], "'0'; a whole number, from 1 to 100000, is allowed"),
-        (["worker", "tasks:mq", "--max-jobs", "0"], "'0'; a whole number, 1 or more, is allowed"),
-        (["worker", "tasks:mq", "--max-rss", "much"], "'much'; a number of bytes, optionally with K, M or G"),
-        (["worker", "tasks:mq", "--max-rss", "0"], "'0'; a number of bytes, optionally with K, M or G"),
-        (["jobs", "mail", "--limit", "0"], "'0'; a whole number, 1 or more, is allowed"),
+        (["worker", "tasks:mq", "--concurrency", "0"], f"{CONCURRENCY_RULE}, not '0'"),
+        (["worker", "tasks:mq", "-c", "200000"], f"{CONCURRENCY_RULE}, not '200000'"),
+        (["worker", "tasks:mq", "-c", "many"], f"{CONCURRENCY_RULE}, not 'many'"),
+        (["worker", "tasks:mq", "-c", "auto:0"], f"{CONCURRENCY_RULE}, not 'auto:0'"),
+        (["worker", "tasks:mq", "--grace", "-1"], f"{GRACE_RULE}, not '-1'"),
+        (["worker", "tasks:mq", "--grace", "nan"], f"{GRACE_RULE}, not 'nan'"),
+        (["worker", "tasks:mq", "--grace", "soon"], f"{GRACE_RULE}, not 'soon'"),
+        (["worker", "tasks:mq", "-p", "0"], "must be a whole number from 1 to 1000, not '0'"),
+        (["worker", "tasks:mq", "--pool", "0"], "must be a whole number from 1 to 100000, not '0'"),
+        (["worker", "tasks:mq", "--max-jobs", "0"], "must be a whole number of 1 or more, not '0'"),
+        (["worker", "tasks:mq", "--max-rss", "much"], f"{SIZE_RULE}, not 'much'"),
+        (["worker", "tasks:mq", "--max-rss", "0"], f"{SIZE_RULE}, not '0'"),
+        (["jobs", "mail", "--limit", "0"], "must be a whole number of 1 or more, not '0'"),
     ],
 )
 def test_invalid_number_error_states_the_allowed_range(here: Any, argv: list[str], message: str) -> None:
@@ -297,7 +302,7 @@ def test_help_of_a_command_has_examples(run_cli: Any) -> None:
     done = run_cli("worker", "--help")
     assert done.code == 0
     assert "echomq worker tasks:mq --burst" in " ".join(done.out.split())
-    assert "Jobs that run at once, over all queues" in " ".join(done.out.split())
+    assert "The number of jobs to run at once, across all queues" in " ".join(done.out.split())
 
 
 def test_the_version_is_reported(run_cli: Any) -> None:

@@ -150,7 +150,7 @@ def test_encrypted_client_key_needs_the_right_ssl_password(secured: Secured) -> 
         "pkey", "-in", "client.key", "-out", "shut.key", "-aes128", "-passout", "pass:open"
     )
     works(secured.url(ssl_keyfile="shut.key", ssl_password="open"))
-    for password, says in (("", "is encrypted: give its ssl_password"), ("hunter2", "is ssl_password right")):
+    for password, says in (("", "is encrypted: set ssl_password"), ("hunter2", "is ssl_password right")):
         with pytest.raises(InvalidInputError, match=says) as refusal:
             connect(secured.url(ssl_keyfile="shut.key", ssl_password=password))
         assert "hunter2" not in str(refusal.value)

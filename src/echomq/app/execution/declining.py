@@ -59,6 +59,7 @@ class Declining:
         self._searches: dict[tuple[str, str, Lack], asyncio.Task[WorkerSearch]] = {}
         self._lines = Counter[tuple[str, bool]]()
         self._log_period_ends = 0.0
+        self._advised_names = set[str]()
 
     async def decline(self, queue: str, claimed: Claimed, name: str, why: str, *, may_wait: bool) -> Outcome:
         """Return the outcome of a job. Unless it `may_wait`, it is dead at once if no live worker can run it."""
@@ -86,6 +87,8 @@ class Declining:
                 log.log(level, "%s: %s; such jobs are left to another live worker", subject, why)
             spacing_ms = _SPACING_MS if search.recalls else _SPACING_WITHOUT_RECALL_MS
             return Declined(_DELAY_MS, True, name, digest, spacing_ms)
+        if lacks == "signature" and may_wait:
+            self._advise_restart(name)
         if wait_ms is None:
             return Bury(why)
         if self._may_log(name, is_found=False):
@@ -95,6 +98,16 @@ class Declining:
             )
             log.log(level, message, subject, why, wait_ms, self._unknown_jobs.left_s(claimed.id))
         return Declined(wait_ms, True, name, digest)
+
+    def _advise_restart(self, name: str) -> None:
+        """Name the usual cause, once per function, when no live worker accepts a job's arguments."""
+        if name not in self._advised_names:
+            self._advised_names.add(name)
+            log.warning(
+                "no worker can run job %s as it was sent; if its code has changed since this worker started, "
+                "restart the worker (or use --reload in development)",
+                name,
+            )
 
     async def _wait_ms(self, queue: str, claimed: Claimed) -> int | None:
         """Apply the limits. Before giving up on a job, ask whether another worker could run it in the meantime."""
