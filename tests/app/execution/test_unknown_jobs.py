@@ -151,14 +151,19 @@ async def test_unknown_job_dies_after_unknown_patience(mq: EchoMQ, working, queu
     await mq.aclose()
 
 
-def test_unknown_job_error_counts_the_known_names_that_it_does_not_list(mq: EchoMQ, queue: str) -> None:
+def test_log_counts_the_known_names_that_the_stored_error_does_not_list(mq: EchoMQ, queue: str, caplog) -> None:
     for name in ("mail.send", "report", "backup"):
         mq.job(name=name)(lambda: None)
     job_id = mint()
     mq.run(jobs.enqueue(queue, job_id, json.dumps({"v": 1, "job": "mail.sent"})))
     burst(mq, unknown_patience=0)
     error = mq.run(metrics.row(queue, job_id))["last_error"].decode()
-    assert error == f"unknown job 'mail.sent'; this worker knows: 3 job names, including 'mail.send'; {HOW}"
+    assert error == f"unknown job 'mail.sent'; this worker knows: 'mail.send'; {HOW}"
+    advice = (
+        "no worker knows the job mail.sent; this worker knows 3 job names, but its errors list only the nearest. "
+        "Check the name, or list the job's module in EchoMQ(imports=[...]) or with --import"
+    )
+    assert caplog.messages.count(advice) == 1
 
 
 class Clock:

@@ -14,9 +14,10 @@ from time import monotonic
 from typing import Final, TypeAlias
 
 from echomq.app.app import App
-from echomq.app.execution.unknown_jobs import UnknownJobs
+from echomq.app.execution.unknown_jobs import UnknownJobs, where_to_list_modules
 from echomq.identity.errors import EchoMQError
-from echomq.identity.text import cut
+from echomq.identity.once import Once
+from echomq.identity.text import counted, cut
 from echomq.protocol.limits import MAX_NAME
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import declined
@@ -59,7 +60,7 @@ class Declining:
         self._searches: dict[tuple[str, str, Lack], asyncio.Task[WorkerSearch]] = {}
         self._lines = Counter[tuple[str, bool]]()
         self._log_period_ends = 0.0
-        self._advised_names = set[str]()
+        self._advice = Once()
 
     async def decline(self, queue: str, claimed: Claimed, name: str, why: str, *, may_wait: bool) -> Outcome:
         """Return the outcome of a job. Unless it `may_wait`, it is dead at once if no live worker can run it."""
@@ -87,8 +88,8 @@ class Declining:
                 log.log(level, "%s: %s; such jobs are left to another live worker", subject, why)
             spacing_ms = _SPACING_MS if search.recalls else _SPACING_WITHOUT_RECALL_MS
             return Declined(_DELAY_MS, True, name, digest, spacing_ms)
-        if lacks == "signature" and may_wait:
-            self._advise_restart(name)
+        if may_wait:
+            self._advise(name, lacks)
         if wait_ms is None:
             return Bury(why)
         if self._may_log(name, is_found=False):
@@ -99,10 +100,17 @@ class Declining:
             log.log(level, message, subject, why, wait_ms, self._unknown_jobs.left_s(claimed.id))
         return Declined(wait_ms, True, name, digest)
 
-    def _advise_restart(self, name: str) -> None:
-        """Name the usual cause, once per function, when no live worker accepts a job's arguments."""
-        if name not in self._advised_names:
-            self._advised_names.add(name)
+    def _advise(self, name: str, lacks: Lack) -> None:
+        """Log the usual remedy when no live worker can run a job. The job's stored error must keep its wording."""
+        if lacks == "name" and self._advice.is_first():
+            log.warning(
+                "no worker knows the job %s; this worker knows %s, but its errors list only the nearest. Check the "
+                "name, or list the job's module %s",
+                cut(name),
+                counted(len(self._mq.names), "job name"),
+                where_to_list_modules(self._mq),
+            )
+        elif lacks == "signature" and self._advice.is_first(name):
             log.warning(
                 "no worker can run job %s as it was sent; if its code has changed since this worker started, "
                 "restart the worker (or use --reload in development)",

@@ -16,7 +16,6 @@ from echomq.app.execution.declining import Refusal
 from echomq.app.execution.host import Host
 from echomq.app.execution.job_log import LogEntry
 from echomq.app.execution.job_run import Run
-from echomq.app.execution.unknown_jobs import where_to_list_modules
 from echomq.app.jobs.lane_pauses import lane_pauses
 from echomq.app.payload.encoding import Envelope
 from echomq.identity.errors import InvalidInputError
@@ -104,11 +103,8 @@ class StartRules:
         if is_ordered(claimed) and (expired := self._check_expiry(queue, envelope)):
             # Don't postpone an expired job of an ordered lane, because it would keep blocking the lane.
             return expired
-        known = nearest(envelope.job, self._mq.names)
-        if (count := len(self._mq.names)) > 1:
-            known = f"{count} job names, including {known}"
-        why = f"unknown job {cut(envelope.job)!r}; this worker knows: {known}"
-        why += f"; if its module is missing, name it {where_to_list_modules(self._mq)}"
+        why = f"unknown job {cut(envelope.job)!r}; this worker knows: {nearest(envelope.job, self._mq.names)}"
+        why += "; if its module is missing, name it in EchoMQ(imports=[...]) or with --import"
         if envelope.slot_ms is not None:
             command = f"echomq schedules {shlex.quote(queue)}"
             why += f"; a schedule creates it: `{command}` names it, and `{command} NAME --remove` ends it"

@@ -30,7 +30,7 @@ IMPORTERS: Final[list[Callable[[str], None]]] = []
 def where_to_list_modules(mq: App) -> str:
     """Return the phrase that tells a user where to name the modules that the app's workers must import."""
     if TARGETS.get(mq) == "echomq.django:mq":
-        return "in `imports` in the backend's OPTIONS in the TASKS setting"
+        return "under `imports` in the OPTIONS of the TASKS setting"
     return "in EchoMQ(imports=[...]) or with --import"
 
 
