@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -30,7 +31,8 @@ def main() -> None:
         sys.exit("The site has warnings. The pages that they name are copies, in build/site-pages.")
     if dead := dead_links(BUILD / "site"):
         sys.exit("\n".join(["The site has dead links:", *dead]))
-    if shown := [str(page) for page in (BUILD / "site/reference").rglob("*.html") if b"internal_" in page.read_bytes()]:
+    reference = (BUILD / "site" / "reference").rglob("*.html")
+    if shown := [str(page) for page in reference if re.search(rb"\binternal_\w", page.read_bytes())]:
         sys.exit("\n".join(["The reference shows internal members:", *shown]))
     print("The site is in build/site. To read and search it: python3 -m http.server -b 127.0.0.1 -d build/site")
 

@@ -74,7 +74,7 @@ class OpenTelemetry:
             # The job being sent is a callback, for a job that ended in another process or thread. Continue the trace of
             # the job that ended.
             outer = _sender_context(ended.meta or {})
-        attributes = _attributes("enqueue", "create", queue, sending.name, sending._mq)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+        attributes = _attributes("enqueue", "create", queue, sending.name, sending.internal_mq)
         span = self._tracer.start_span(f"enqueue {queue}", outer, trace.SpanKind.PRODUCER, attributes)
         span.end()
         carrier: dict[str, str] = {}

@@ -26,6 +26,7 @@ from echomq.app.client.sending import Answer, Chunk, Sent, send_batches
 from echomq.app.client.stored_call import load_call, store_call
 from echomq.app.jobs.flow_tree import CallOrFlow, as_one
 from echomq.app.times import Seconds, nonnegative_ms
+from echomq.identity.once import Once
 from echomq.identity.text import cut
 from echomq.protocol.errors import EchoMQError, InvalidInputError, ServerFullError, WireError
 from echomq.protocol.limits import MAX_ONCE_KEY
@@ -94,13 +95,12 @@ class Relay:
         self._mq = mq
         self._refused = set[str]()
         """The ids of the rows that could not be sent and whose error has been logged."""
-        self._warned = set[str]()
+        self._warnings = Once()
         self._remind_at = 0.0
 
     def warn(self, message: str) -> None:
         """Log a warning about a setting, once."""
-        if message not in self._warned:
-            self._warned.add(message)
+        if self._warnings.is_first(message):
             log.warning(message)
 
     def row_of(self, call: CallOrFlow[R]) -> tuple[Job[R], str, bool]:

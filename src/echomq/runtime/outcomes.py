@@ -53,7 +53,7 @@ class Retry(Outcome):
     then: Callback | None = None
     at_death: Callback | None = None
     error_class: str = field(default="", compare=False, repr=False)
-    _step: tuple[str, int, int] | None = field(default=None, compare=False, repr=False)
+    internal_step: tuple[str, int, int] | None = field(default=None, compare=False, repr=False)
     """The step in which the attempt failed, as the fields of a `FailedStep`."""
     internal_short_error: ShortError | None = field(default=None, compare=False, repr=False)
 
@@ -124,7 +124,7 @@ class Bury(Outcome):
     error: str
     at_death: Callback | None = None
     error_class: str = field(default="", compare=False, repr=False)
-    _step: tuple[str, int, int] | None = field(default=None, compare=False, repr=False)
+    internal_step: tuple[str, int, int] | None = field(default=None, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         _check_error_text("Bury", self.error)

@@ -45,7 +45,7 @@ def send_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
     """Enqueue one flow, given as its last job or as the members of the group that it ends with."""
     if (eager := mq.backend.eager) is not None:
         nodes = _Numbering(tops, mint(), 0).nodes
-        return nodes, eager._admit_flow(tops, nodes)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+        return nodes, eager.internal_admit_flow(tops, nodes)
     with WatchedSend(mq, (top.job for top in tops)):
         return mq.run(flow_plan(mq.backend, tops))
 
@@ -54,7 +54,7 @@ async def asend_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
     """Async version of `send_flow`."""
     if (eager := mq.backend.eager) is not None:
         nodes = _Numbering(tops, mint(), 0).nodes
-        return nodes, await eager._aadmit_flow(tops, nodes)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+        return nodes, await eager.internal_aadmit_flow(tops, nodes)
     with WatchedSend(mq, (top.job for top in tops)):
         return await mq.arun(flow_plan(mq.backend, tops))
 

@@ -18,7 +18,7 @@ class Sending:
         kwargs (Mapping[str, object]): The keyword arguments, like `args`.
     """
 
-    __slots__ = ("_mq", "args", "kwargs", "meta", "name", "queue")
+    __slots__ = ("args", "internal_mq", "kwargs", "meta", "name", "queue")
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class Sending:
         self.meta = meta
         self.args = args
         self.kwargs: Mapping[str, object] = MappingProxyType(kwargs or {})
-        self._mq: Any = None  # the app, set by a `Watcher` hook
+        self.internal_mq: Any = None  # the app, set by a `Watcher` hook
 
 
 SendHook: TypeAlias = Callable[[Sending], object]

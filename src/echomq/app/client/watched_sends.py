@@ -25,7 +25,7 @@ class Watcher:
     after: Callable[[WatchedSend], None]
 
     def __call__(self, sending: Sending) -> object:
-        sending._mq = self.mq  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+        sending.internal_mq = self.mq
         return self.before(sending)
 
 

@@ -17,6 +17,7 @@ from echomq.app.execution.job_run import Run
 from echomq.app.jobs.batch import is_error
 from echomq.app.jobs.retry_snooze_discard import Retry, Snooze
 from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError
+from echomq.identity.once import Once
 from echomq.identity.text import counted
 from echomq.runtime.cancellation import CancelToken, RunToken
 from echomq.runtime.error_text import one_line, traceback_of
@@ -110,7 +111,7 @@ class RunningBatch:
         """The cancel token of the latest call."""
         self._is_abandoned = False
         self._single_failures = 0
-        self._logged = set[type[BaseException]]()
+        self._logged = Once()
         self._outage_errors = set[type[BaseException]]()
         self.task = asyncio.create_task(self._answer_all())
 
@@ -158,8 +159,7 @@ class RunningBatch:
 
     def _log_halving(self, size: int, error: BaseException) -> None:
         """Log a failed call, once per exception class. If both halves succeed, this is the only record of the error."""
-        if (kind := type(error)) not in self._logged:
-            self._logged.add(kind)
+        if self._logged.is_first(kind := type(error)):
             trace = _user_traceback(error)
             message = "a call of %s with %d items failed, and is repeated in halves: %s: %s"
             exc_info = None if trace is None else (kind, error, trace)

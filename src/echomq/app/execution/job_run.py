@@ -231,7 +231,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
             return state.ending
         outcome = outcome_of_error(error, self.job, self.claimed, self.envelope)
         if state is not None and isinstance(outcome, Retry | Bury):
-            outcome = replace(outcome, _step=state.failed_step(error))
+            outcome = replace(outcome, internal_step=state.failed_step(error))
         is_retried = isinstance(outcome, Retry) and not is_last_attempt(self.claimed.failures, outcome.max_attempts)
         if is_retried and state is not None:
             state.warn_of_cleanups()

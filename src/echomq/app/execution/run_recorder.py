@@ -108,7 +108,7 @@ class RunRecorder:
             elif isinstance(outcome, Retry | Bury | Lapsed):
                 note = RunNote(active.job, age_ms, split_traceback(outcome.error)[0].strip() or "failed")
                 if not isinstance(outcome, Lapsed):
-                    step = FailedStep(*outcome._step) if outcome._step else None  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+                    step = FailedStep(*outcome.internal_step) if outcome.internal_step else None
                     note = note._replace(error_class=outcome.error_class, step=step)
                 notes.append(note)
         return record_run_info(self._queue, self._worker, notes)

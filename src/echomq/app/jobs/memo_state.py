@@ -22,6 +22,7 @@ from echomq.app.jobs.step_types import is_unstarted
 from echomq.app.jobs.transactions import Transaction, end_transactions
 from echomq.app.payload.memo_values import Signal, words
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.once import Once
 from echomq.protocol.verbs import memo
 from echomq.protocol.verbs.run_notes import FailedStep
 from echomq.runtime.error_text import traceback_of
@@ -105,7 +106,7 @@ class MemoState:
         self._failure: object = None
         self._new_calls: deque[_Call] = deque()
         self._kept_calls: list[_Call] = []
-        self._has_warned_of_asave = False
+        self._asave_warning = Once()
 
     @property
     def age_ms(self) -> int:
@@ -160,8 +161,7 @@ class MemoState:
         missing `await` on `asave` only logs a warning, because an unsaved cursor matters only to a later run.
         """
         if method == "asave":
-            if not self._has_warned_of_asave:
-                self._has_warned_of_asave = True
+            if self._asave_warning.is_first():
                 _log.warning(
                     "job %s: asave() was never awaited, so it saved nothing: add await before the call", self._id
                 )

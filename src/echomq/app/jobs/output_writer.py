@@ -15,6 +15,7 @@ from typing import Final
 from weakref import WeakSet
 
 from echomq.app.jobs.job_context import JobContext
+from echomq.identity.once import Once
 from echomq.protocol.call import Call
 from echomq.protocol.errors import EchoMQError, StaleTokenError
 from echomq.protocol.verbs import output
@@ -56,7 +57,7 @@ class OutputWriter:
         self._stopped = asyncio.Event()
         self._run_has_ended = False
         self._is_wake_scheduled = False
-        self._has_warned = False
+        self._warning = Once()
 
     async def start(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -162,8 +163,7 @@ class OutputWriter:
             self._reply.cancel()
 
     def _warn_once(self, error: EchoMQError) -> None:
-        if not self._has_warned:
-            self._has_warned = True
+        if self._warning.is_first():
             _log.warning(
                 "job %s (%s) continues, but its listeners will get no items until the server accepts them again: %s",
                 self._job.id,

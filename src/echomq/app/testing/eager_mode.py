@@ -212,7 +212,7 @@ class Eager(Trial):
         await asyncio.create_task(self._arun(job))
         return self._admitted(job)
 
-    def _admit_flow(self, tops: Sequence[Planned], nodes: Sequence[Node]) -> Admitted:
+    def internal_admit_flow(self, tops: Sequence[Planned], nodes: Sequence[Node]) -> Admitted:
         """Run a flow's jobs one after another, children first."""
         if holder := self._holder(nodes[0].queue, tops[0].payload, tops[0].job.options):
             return Admitted(Admission.DUPLICATE, holder)
@@ -221,8 +221,8 @@ class Eager(Trial):
                 self._run(job, loop)
         return self._admitted(*(self._jobs[node.id] for node in nodes))
 
-    async def _aadmit_flow(self, tops: Sequence[Planned], nodes: Sequence[Node]) -> Admitted:
-        """Async version of `_admit_flow`."""
+    async def internal_aadmit_flow(self, tops: Sequence[Planned], nodes: Sequence[Node]) -> Admitted:
+        """Async version of `internal_admit_flow`."""
         if holder := self._holder(nodes[0].queue, tops[0].payload, tops[0].job.options):
             return Admitted(Admission.DUPLICATE, holder)
         for job in self._flow(tops, nodes):

@@ -14,6 +14,7 @@ from typing import Final, TypeVar
 
 from echomq.app.worker.background_task import in_background
 from echomq.app.worker.schedule_sync import Finding, ScheduleSync
+from echomq.identity.once import Once
 from echomq.identity.text import counted
 from echomq.protocol import queue_index
 from echomq.protocol.call import Call, Plan
@@ -72,7 +73,7 @@ class ScheduleWatch:
         self._sync, self._turns = sync, cycle(sync.served)
         self._conn: AsyncConnector | None = None
         self._rounds_with_cancelled = 0
-        self._logged: set[type[BaseException]] = set()
+        self._logged = Once()
         self._silent: set[int] = set()
         """The hash slots whose primary has timed out in this round."""
         self._was_incomplete = False
@@ -143,8 +144,7 @@ class ScheduleWatch:
             errors += filter(None, await self.run_each(map(sync.check, places)))
         # After startup, don't log connection errors here, because the consumers already report outages.
         for error in errors:
-            if type(error) not in self._logged and (sync.unstarted or isinstance(error, ServerError)):
-                self._logged.add(type(error))
+            if (sync.unstarted or isinstance(error, ServerError)) and self._logged.is_first(type(error)):
                 log.error("could not update the declared schedules: %s; the worker will keep trying", error)
         return Finding.LOST not in sync.findings.values() and not any(isinstance(error, WireError) for error in errors)
 

@@ -1,4 +1,4 @@
-"""The audit of a queue's consistency (protocol §12.1), and the list of keys that a queue may have (§2, §12.6)."""
+"""The audit of a queue's consistency (protocol §12.1), and the list of keys that a queue may have (§2)."""
 
 from __future__ import annotations
 

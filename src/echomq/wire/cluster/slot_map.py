@@ -16,6 +16,7 @@ from dataclasses import replace
 from typing import Final, TypeAlias, cast
 
 from echomq.identity.forks import on_fork
+from echomq.identity.once import Once
 from echomq.protocol.call import Call
 from echomq.protocol.cluster_nodes import IS_CLUSTER, SLOT_RANGES, AnnouncedNode, SlotRange
 from echomq.protocol.errors import DENIED, ConnectError, EchoMQError, ServerError, decode_refusal, refusal_of
@@ -63,7 +64,7 @@ class SlotMap:
         self._reached_as: dict[str, NodeState] = {}  # nodes that are reached at the URL's address, by node id
         self._ranges: Sequence[SlotRange] = ()
         self._uses_hostnames = False
-        self._warned = False
+        self._warning = Once()
         self._refreshing = threading.Lock()
         self.owners = [self._seeds[0]] * SLOTS
         self.last_answered: NodeState | None = None
@@ -182,8 +183,7 @@ class SlotMap:
             self._use_answer(node, cast("list[SlotRange]", ranges), own_id)
             return
         self.owners = [node] * SLOTS  # without a map, send everything to this node and follow its MOVED replies
-        if isinstance(ranges, ServerError) and refusal_of(ranges) in DENIED and not self._warned:
-            self._warned = True
+        if isinstance(ranges, ServerError) and refusal_of(ranges) in DENIED and self._warning.is_first():
             _log.warning("%s: failovers may be missed: %s%s", target.address, ranges.reply, acl_advice(target))
 
     def _use_answer(self, node: NodeState, ranges: list[SlotRange], own_id: object) -> None:

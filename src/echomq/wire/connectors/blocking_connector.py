@@ -239,7 +239,7 @@ class Connector:
         for start in range(0, len(entries), size):
             round_trip = entries[start : start + size]
             try:
-                self._send(round_trip, timeout)
+                self.internal_send(round_trip, timeout)
             except EchoMQError as error:
                 _fail_each(dict.fromkeys(round_trip, error))
         return [cast("T | EchoMQError", reply.value) for reply in replies]
@@ -276,7 +276,7 @@ class Connector:
 
     def _run_one(self, call: Call[T], timeout: Timeout = DEFAULT) -> T:
         reply = AwaitedReply()
-        self._send([self._pending_call(call, reply)], timeout)
+        self.internal_send([self._pending_call(call, reply)], timeout)
         value = reply.value
         if isinstance(value, EchoMQError):
             raise value
@@ -293,7 +293,7 @@ class Connector:
             raise not_a_call(call) from None
         return PendingCall(call, reply, packed, native=native)
 
-    def _send(self, entries: list[BlockingCall], timeout: Timeout) -> None:
+    def internal_send(self, entries: list[BlockingCall], timeout: Timeout) -> None:
         """Send `entries` and store their results. Raises if none of them can be sent."""
         if (router := self._router) is not None:
             self._join_node_lease(router.slots.target)  # a forked child must acquire its own node lease
@@ -308,7 +308,7 @@ class Connector:
             return
         except ClusterFoundError:
             entries = _pending(entries)
-        self._send(entries, timeout)
+        self.internal_send(entries, timeout)
 
     def _send_after_others(self, entries: list[BlockingCall], timeout: Timeout, seconds: float | None) -> None:
         with self._count_lock:
@@ -401,7 +401,7 @@ class Connector:
             if self._spare is None:
                 options = replace(self._options, lease_node=False)
                 self._spare = Connector(self._source, options, reachability=self._reachability)
-            self._spare._send(entries, seconds)  # noqa: SLF001  (the same class)
+            self._spare.internal_send(entries, seconds)
             return
         from_backlog: list[BacklogItem] = []
         self._busy, self._sending = True, len(entries)

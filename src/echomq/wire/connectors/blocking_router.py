@@ -28,7 +28,7 @@ _MAX_THREADS: Final = 16
 
 
 class _NodeConnector(Protocol):
-    def _send(self, entries: list[BlockingCall], timeout: Timeout) -> None: ...
+    def internal_send(self, entries: list[BlockingCall], timeout: Timeout) -> None: ...
 
     def close(self) -> None: ...
 
@@ -80,7 +80,7 @@ class BlockingRouter:
         """Send `calls` to `node`. Return the calls to retry, each with its delay."""
         failure = None
         try:
-            self._connector_for(node)._send(list(calls), timeout)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (its own kind)
+            self._connector_for(node).internal_send(list(calls), timeout)
         except EchoMQError as error:
             failure = error
         pauses: dict[_Routed, float] = {}
