@@ -223,7 +223,7 @@ def test_echomq_worker_command_accepts_worker_and_django_flags(mq: EchoMQ) -> No
 def test_worker_says_to_list_the_module_of_an_unknown_task_in_the_backend_options(mq: EchoMQ) -> None:
     mq.remote("project.tasks.beside_settings").enqueue()
     done = manage("echomq_worker", "--burst")
-    known = r"no worker knows the job project.tasks.beside_settings; this worker knows \d+ job names, .*"
+    known = r"no worker knows the job project.tasks.beside_settings \(this worker has \d+ job names; .*"
     advice = "list the job's module under `imports` in the OPTIONS of the TASKS setting"
     assert re.search(known + advice, done.stderr), done.stderr
 

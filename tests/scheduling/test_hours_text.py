@@ -88,9 +88,13 @@ def test_every_range_suggested_by_an_error_is_accepted() -> None:
         ("09:00-17:00", {"tz": "PST"}, "America/Los_Angeles"),
         ("09:00-17:00", {"tz": None}, "tz must be the IANA name"),
         ("09:00-17:00", {"exclude": 25}, "exclude must be"),
-        ("09:00-17:00", {"days": "sat", "exclude": "* * * * sat"}, "do not open within two years"),
-        ("09:00-17:00", {"exclude": "* 8-18 * * *"}, "do not open within two years"),
-        ("09:00-17:00", {"exclude": (date(2020, 1, 1), date(2200, 1, 1))}, "do not open within two years"),
+        ("09:00-17:00", {"days": "sat", "exclude": "* * * * sat"}, "have no opening time in the next two years"),
+        ("09:00-17:00", {"exclude": "* 8-18 * * *"}, "have no opening time in the next two years"),
+        (
+            "09:00-17:00",
+            {"exclude": (date(2020, 1, 1), date(2200, 1, 1))},
+            "have no opening time in the next two years",
+        ),
     ],
 )
 def test_bad_input_is_refused_with_its_cause(hours: Any, more: dict[str, Any], said: str) -> None:

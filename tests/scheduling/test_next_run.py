@@ -160,7 +160,7 @@ def test_periodic_run_times_stay_aligned_to_their_base(every: int, base: int, af
 
 @pytest.mark.parametrize("name", ["../../etc/passwd", ""])
 def test_unrecognizable_time_zone_is_rejected_without_a_suggestion(name: str) -> None:
-    with pytest.raises(InvalidInputError, match="no IANA time zone: name the largest city"):
+    with pytest.raises(InvalidInputError, match="not an IANA time zone: name the largest city"):
         zone(name)
 
 
@@ -172,7 +172,7 @@ def test_unrecognizable_time_zone_is_rejected_without_a_suggestion(name: str) ->
     ],
 )
 def test_misspelled_time_zone_is_rejected_with_the_nearest_name(name: str, nearest: str) -> None:
-    with pytest.raises(InvalidInputError, match=f"no IANA time zone; nearest: .*{nearest}"):
+    with pytest.raises(InvalidInputError, match=f"not an IANA time zone; nearest: .*{nearest}"):
         zone(name)
 
 

@@ -80,7 +80,10 @@ def send(visit: Visit) -> str:
         raise InvalidInputError(f"nothing was sent: {error}; go back and correct the arguments") from None
     job = mq.run(info_of_details(seen))
     if job.lane and job.lane == seen.job.lane_id:
-        raise InvalidInputError(f"nothing was sent: lane {job.lane} has no name; send the job with echomq.lanes")
+        raise InvalidInputError(
+            f"nothing was sent, because the name of the job's lane {job.lane} is not stored: send the copy from "
+            "Python, with the module echomq.lanes"
+        )
     kept, unset = copied(call, Place.ENVELOPE), _still_unset(visit, call, edited)
     payload = write_envelope(
         call.job, edited.args, edited.kwargs, kept, codec=mq.codecs.first, max_bytes=mq.max_payload, unset=unset

@@ -108,7 +108,7 @@ def token_of(value: int | str) -> str:
     """Return a token as the scripts compare it: a canonical decimal of at least 1, since no claim returns 0."""
     text = str(value) if isinstance(value, int) and not isinstance(value, bool) else value
     if not isinstance(text, str) or not (text.isascii() and text.isdigit()) or text[0] == "0":
-        raise InvalidInputError(f"token must be the attempts count that a claim returned, not {value!r}")
+        raise InvalidInputError(f"token must be the value of `attempts` in the reply to the claim, not {value!r}")
     return text
 
 

@@ -31,7 +31,9 @@ def _opening(stored: str, at: int) -> int:
     spans, line = sorted(map(span_of, hours.split(","))), cron_line(parse_cron(f"0 0 * * {days}"))
     last_day = at // DAY + _SEARCH_DAYS
     if (found := first_reading(zone(tz), at, partial(_first_wall, spans, line, days_off, last_day))) is None:
-        raise InvalidInputError(f"the hours {hours_words(stored):.200} do not open within two years: exclude less")
+        raise InvalidInputError(
+            f"the hours {hours_words(stored):.200} have no opening time in the next two years: exclude fewer days"
+        )
     return found
 
 

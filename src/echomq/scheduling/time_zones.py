@@ -147,8 +147,8 @@ def _unknown_zone_message(name: str) -> str:
         or [zone_id for key, zone_id in known.items() if _is_typo(asked, key)]
     )
     if not near:
-        return f"tz {name!r:.80} is no IANA time zone: name the largest city that has your time, as in 'Europe/Berlin'"
-    return f"tz {name!r:.80} is no IANA time zone; nearest: {', '.join(list(dict.fromkeys(near))[:4])}"
+        return f"tz {name!r:.80} is not an IANA time zone: name the largest city in your zone, as in 'Europe/Berlin'"
+    return f"tz {name!r:.80} is not an IANA time zone; nearest: {', '.join(list(dict.fromkeys(near))[:4])}"
 
 
 def _is_typo(asked: str, key: str) -> bool:

@@ -120,7 +120,7 @@ def test_id_and_own_id_deduplicate_in_testing_and_eager_mode(
         (lambda job: job.options(dedup=Dedup("k")).options(id=mint()), "cannot have a deduplication"),
         (lambda job: job.options(own_id="a").debounce("k", 1), "cannot have a deduplication"),
         (lambda job: chain(job.options(own_id="a").s(1), job.s(2)), "an own id, which only the last job"),
-        (lambda job: chain(job.s(1), group(job.s(2), job.options(own_id="a").s(2))), "can have: leave out own_id"),
+        (lambda job: chain(job.s(1), group(job.s(2), job.options(own_id="a").s(2))), "can have: remove own_id"),
         (lambda job: job.options(id=mint()).every(60, name="n"), "an id, which a schedule's runs cannot have"),
     ],
 )

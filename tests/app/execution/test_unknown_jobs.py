@@ -160,8 +160,8 @@ def test_log_counts_the_known_names_that_the_stored_error_does_not_list(mq: Echo
     error = mq.run(metrics.row(queue, job_id))["last_error"].decode()
     assert error == f"unknown job 'mail.sent'; this worker knows: 'mail.send'; {HOW}"
     advice = (
-        "no worker knows the job mail.sent; this worker knows 3 job names, but its errors list only the nearest. "
-        "Check the name, or list the job's module in EchoMQ(imports=[...]) or with --import"
+        "no worker knows the job mail.sent (this worker has 3 job names; errors show only similar ones): "
+        "check the name, or list the job's module in EchoMQ(imports=[...]) or with --import"
     )
     assert caplog.messages.count(advice) == 1
 

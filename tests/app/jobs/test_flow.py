@@ -273,7 +273,7 @@ def bad(mq: EchoMQ):
         "no call": (lambda: flow(bind.s([]), [page]), "must consist of calls such as send.s"),
         "a key": (
             lambda: flow(bind.s([]), [page.options(dedup="k").s(1)]),
-            "job .page. .* has a deduplication key, .* leave out dedup=...",
+            "job .page. .* has a deduplication key, .* remove dedup=...",
         ),
         "too deep": (lambda: flow(bind.s([]), [deep]), "^the flow of job .bind. .* 101 levels deep; at most 100"),
         "previous of two": (
@@ -298,7 +298,7 @@ def bad(mq: EchoMQ):
         "another app in a group": (lambda: group(whole, stranger.s(1)).enqueue(), "belongs to another EchoMQ"),
         "nothing before one of a group": (
             lambda: group(whole, page.s(previous())).enqueue(),
-            r"^argument .number. .* and no job is before it",
+            r"^argument .number. .* but no job precedes it",
         ),
         "two many": (lambda: page.s(1, previous()), "too many positional arguments"),
     }

@@ -135,7 +135,7 @@ def test_changed_number_of_calls_on_resume_makes_the_job_dead(mq: EchoMQ) -> Non
         (lambda page: [chain(page.s(1), page.options(dedup="k").s(2))], "has a deduplication key, which no child"),
         (lambda page: [page.options(dedup="k").s(1)], "has a deduplication key, which no child"),
         (lambda page: [page.options(own_id="k").s(1)], "has an own id, which no child"),
-        (lambda page: [page.s(previous())], "no job is before it"),
+        (lambda page: [page.s(previous())], "no job precedes it"),
         (lambda page: [page.s(1)] * (MAX_GATHERED + 1), "more than 10,000 calls"),
     ],
 )

@@ -200,7 +200,7 @@ def test_wait_inside_or_concurrent_with_a_step_or_task_makes_the_job_dead(mq: Ec
 @pytest.mark.parametrize(
     ("wait", "why"),
     [
-        (lambda job: job.sleep(5), "sleep takes a name and a time"),
+        (lambda job: job.sleep(5), "needs a name and a time, as in sleep"),
         (lambda job: job.sleep("nap", datetime(2030, 1, 1)), "is naive"),  # noqa: DTZ001
         (lambda job: job.receive("paid", timeout=5), "'paid' is not a signal"),
         (lambda job: job.receive(PAID, timeout=None), "math.inf to wait forever"),

@@ -67,7 +67,7 @@ def test_worker_warns_at_startup_about_jobs_with_unstorable_return_types(mq, cap
 
 
 @pytest.mark.parametrize(
-    ("annotation", "why"), [(Token | ToolCall, "nothing tells which"), ("Unknown", "TYPE_CHECKING")]
+    ("annotation", "why"), [(Token | ToolCall, "cannot be told apart"), ("Unknown", "TYPE_CHECKING")]
 )
 def test_the_error_says_why_the_annotation_is_unusable(annotation, why):
     with (mq := EchoMQ()).eager(), pytest.raises(ResultError, match=f"cannot be used: .*{why}"):

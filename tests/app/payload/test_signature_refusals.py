@@ -60,13 +60,16 @@ def taking(annotation: Any) -> Any:
 @pytest.mark.parametrize(
     ("annotation", "says"),
     [
-        (datetime | str, r"the members of datetime.datetime \| str are all text there, .*: write one of them, or give"),
-        (list[UUID | str], r"the members of uuid.UUID \| str are all text there"),
-        (list[int] | set[int], r"list\[int\] \| set\[int\] are all lists there"),
-        (dict[str, int] | Page, r"are all objects there, and nothing tells which was sent: write one of them"),
-        (Page | Sheet, r"Page \| .*Sheet are all objects there, .* class Page\(msgspec.Struct, tag=True\)"),
-        (Box | Crate, r"Box \| .*Crate are all objects there, .*tag=True"),
-        (Model | int, "a class that msgspec does not know, which goes with nothing but None: write one of them"),
+        (
+            datetime | str,
+            r"the members of datetime.datetime \| str are all text in JSON, .*: use only one .*, or a sep",
+        ),
+        (list[UUID | str], r"the members of uuid.UUID \| str are all text in JSON"),
+        (list[int] | set[int], r"list\[int\] \| set\[int\] are all lists in JSON"),
+        (dict[str, int] | Page, r"are all objects in JSON, so they cannot be told apart: use only one of the types"),
+        (Page | Sheet, r"Page \| .*Sheet are all objects in JSON, .* class Page\(msgspec.Struct, tag=True\)"),
+        (Box | Crate, r"Box \| .*Crate are all objects in JSON, .*tag=True"),
+        (Model | int, "a class that msgspec does not know, which can form a union only with None: use only one of"),
     ],
 )
 def test_ambiguous_union_is_rejected_by_the_decorator(annotation: Any, says: str) -> None:

@@ -209,7 +209,7 @@ def test_unsupported_annotation_raises_job_definition_error_at_worker_start(mq: 
     work.__annotations__["a"] = "Later"  # known only once the job is written
     mq.job(work)
     work.__annotations__["a"] = datetime | str
-    with pytest.raises(errors.JobDefinitionError, match="are all text there"):
+    with pytest.raises(errors.JobDefinitionError, match="are all text in JSON"):
         burst(mq)
 
 

@@ -141,7 +141,7 @@ def test_job_with_hours_in_an_unknown_time_zone_is_postponed_not_failed(mq: Echo
     burst(mq)
     assert (texts.ran, mq.handle(job_id).info().failures) == ([], 0)
     assert mq.handle(job_id).state() is not State.DEAD
-    assert "this worker cannot read its hours: tz 'Mars/Gale' is no IANA time zone" in caplog.text
+    assert "this worker cannot read its hours: tz 'Mars/Gale' is not an IANA time zone" in caplog.text
 
 
 IN_JOB_PROCESS = EchoMQ()

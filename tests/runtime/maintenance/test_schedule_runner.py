@@ -193,7 +193,7 @@ async def test_broken_schedules_are_logged_once_and_do_not_block_others(
     messages = [each.getMessage() for each in caplog.records]
     assert len(messages) == 2
     assert any(
-        "'zoneless' could not create its job: tz 'Mars/Phobos' is no IANA time zone" in each for each in messages
+        "'zoneless' could not create its job: tz 'Mars/Phobos' is not an IANA time zone" in each for each in messages
     )
     assert any("'alien' has stopped running, because its stored definition is unreadable" in each for each in messages)
     assert scene.size("pending") == 1

@@ -393,11 +393,11 @@ class SendOptions(Record, frozen=True, dict=True):
     def refusal(self, use: Use, where: str) -> str | None:
         """Return an error text for the first option that is set but not allowed in `use`, or None if there is none.
 
-        The text has the form "a lane, which {where}: leave out ...".
+        The text has the form "a lane, which {where}: remove ...".
         """
         for option in () if self is NO_OPTIONS else _NOT_ALLOWED[use]:
             if (value := getattr(self, option.name)) is not None and value != getattr(NO_OPTIONS, option.name):
-                return f"{option.noun or option.keyword}, which {where}: leave out {option.how_given}"
+                return f"{option.noun or option.keyword}, which {where}: remove {option.how_given}"
         return None
 
     def check_callback(self, keyword: str, name: str) -> None:

@@ -104,8 +104,8 @@ class Declining:
         """Log the usual remedy when no live worker can run a job. The job's stored error must keep its wording."""
         if lacks == "name" and self._advice.is_first():
             log.warning(
-                "no worker knows the job %s; this worker knows %s, but its errors list only the nearest. Check the "
-                "name, or list the job's module %s",
+                "no worker knows the job %s (this worker has %s; errors show only similar ones): check the name, or "
+                "list the job's module %s",
                 cut(name),
                 counted(len(self._mq.names), "job name"),
                 where_to_list_modules(self._mq),

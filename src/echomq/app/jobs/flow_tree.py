@@ -111,14 +111,13 @@ class Flow(Generic[R_co]):
         for node in self.nodes():
             if node.mq is not mq:
                 raise InvalidInputError(
-                    f"{call_text(node.parent)} belongs to another EchoMQ than the others: jobs that are sent "
-                    "together are of one; send it by itself"
+                    f"{call_text(node.parent)} belongs to another EchoMQ app than the other jobs: send it separately"
                 )
             if node.parent.takes and not (node.children or node.internal_shared_child):
                 place, takes = node.parent.takes[0]
                 raise InvalidInputError(
-                    f"{argument_text(node.parent, place)} is {source_text(takes)}, and no job is before it: give it "
-                    "children by flow(...), a step before it by chain(...), or a value"
+                    f"{argument_text(node.parent, place)} is {source_text(takes)}, but no job precedes it: add "
+                    "children with flow(...) or an earlier step with chain(...), or pass a value"
                 )
 
 

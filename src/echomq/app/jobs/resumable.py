@@ -189,7 +189,7 @@ def _wake_time(name: str, when: Seconds | datetime | None, parts: SpanDict) -> t
     if isinstance(when, datetime) and not parts:
         return 0, instant_ms("sleep", when)
     if when is None and not parts:
-        raise InvalidInputError(f"sleep takes a name and a time, as in sleep('trial', days=3), not only {name!r:.200}")
+        raise InvalidInputError(f"sleep({name!r:.200}) needs a name and a time, as in sleep('trial', days=3)")
     return wait_ms("sleep", cast("Seconds | None", when), parts), None
 
 

@@ -16,7 +16,7 @@ from echomq.app.payload.arrays import names_array
 from echomq.app.payload.signature import Parameter
 from echomq.app.payload.value_errors import annotation_error
 
-_ADVICE: Final = "write one of them, or put the union in a field of one pydantic model"
+_ADVICE: Final = "use only one of the types, or put the union in a field of one pydantic model"
 _PLAIN: Final = (str, int, float, list, tuple, dict)
 
 _cached_parameter: Final = lru_cache(maxsize=1_024)(Parameter)

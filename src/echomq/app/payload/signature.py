@@ -310,7 +310,9 @@ class Arguments:
         if self.needs:
             for name in self.needs.keys() & kwargs.keys():
                 by = self.needs[name]
-                raise TypeError(f"{self.job}(): argument {name!r} is never sent: the worker fills it in, by {by!r}")
+                raise TypeError(
+                    f"{self.job}(): argument {name!r} cannot be passed, because the worker provides it with {by!r}"
+                )
         try:
             return self._signature.bind(*args, **kwargs)
         except TypeError as error:

@@ -33,7 +33,7 @@ _ALIKE: Final = re.compile(r"more than one (str|int|array|dict)-like")
 _KINDS: Final = {"str": "text", "int": "numbers", "array": "lists", "dict": "objects"}
 _OBJECTS: Final = ("multiple Struct types", "more than one dataclass or attrs type")
 SEND_AN_ID: Final = "send plain data instead, such as the object's id"
-_UNION_ADVICE: Final = "write one of them, or give each an argument of its own"
+_UNION_ADVICE: Final = "use only one of the types, or a separate argument for each"
 
 
 class NotJsonError(TypeError):
@@ -154,14 +154,14 @@ def annotation_error(error: Exception, advice: str = _UNION_ADVICE) -> str:
         return text
     union = cut(found["union"], 200)
     if alike := _ALIKE.search(text):
-        return f"the members of {union} are all {_KINDS[alike[1]]} there, and nothing tells which was sent: {advice}"
+        return f"the members of {union} are all {_KINDS[alike[1]]} in JSON, so they cannot be told apart: {advice}"
     if any(phrase in text for phrase in _OBJECTS):
         return (
-            f"the members of {union} are all objects there, and nothing tells which was sent: {advice}, or make them "
-            "classes that say so, as in class Page(msgspec.Struct, tag=True)"
+            f"the members of {union} are all objects in JSON, so they cannot be told apart: {advice}, or use "
+            "tagged classes, as in class Page(msgspec.Struct, tag=True)"
         )
     if "more than one TypedDict" in text:
-        return f"the members of {union} are all dicts, and nothing tells which was sent: write dict[str, Any] instead"
+        return f"the members of {union} are all dicts, so they cannot be told apart: use dict[str, Any] instead"
     if "custom type" in text:
-        return f"in {union} there is a class that msgspec does not know, which goes with nothing but None: {advice}"
+        return f"{union} has a class that msgspec does not know, which can form a union only with None: {advice}"
     return text
