@@ -16,7 +16,7 @@ HOUR_MS = 3_600_000
 def test_a_completed_job_is_found_and_sent_again(run_cli: Any, cli_server: Server, shop: Any) -> None:
     shop.put("ship", order_id=0)
     empty = run_cli("jobs", "--state", "completed")
-    assert (empty.code, "keep_info=True" in empty.err, " bytes " in empty.err) == (0, True, True)
+    assert (empty.code, "keep_info=True" in empty.err, " more bytes" in empty.err) == (0, True, True)
     with EchoMQ(cli_server.url, default_queue=shop.queue, keep_info=True) as mq:
         ship = mq.job(name="ship")(lambda order_id: f"parcel-{order_id}")
         wanted, _ = ship.enqueue(order_id=17).id, ship.enqueue(170)

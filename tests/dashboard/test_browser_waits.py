@@ -54,7 +54,7 @@ async def test_job_is_found_by_own_id_and_signalling_it_requires_write_access(mq
             await page.get_by_label("Text, or").fill("<u>order-0")
             await page.get_by_label("Waits for").fill("signal")
             await page.get_by_role("button", name="Filter").click()
-            await page.get_by_role("link", name="Open the job with this own id").click()
+            await page.get_by_role("link", name="Open the job with a matching own id").click()
             await expect(page.get_by_role("heading", level=1)).to_have_text("order")
             await expect(page.get_by_role("button", name="Send the signal")).to_have_count(0)
             role = "write"

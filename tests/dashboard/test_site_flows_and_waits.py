@@ -49,7 +49,7 @@ def test_flow_view_of_a_child_spans_queues_and_shows_its_ancestors(mq, total, in
 def test_job_can_be_searched_and_opened_by_own_id(mq, invert):
     job = invert.options(own_id="order-17").enqueue(1)
     site = show(mq, "jobs?text=order-17").site
-    wait_until(lambda: "Open the job with this own id" in Seen(site, "/q/jobs?text=order-17").text)
+    wait_until(lambda: "Open the job with a matching own id" in Seen(site, "/q/jobs?text=order-17").text)
     assert job.id in Seen(site, "/q/job?id=order-17").text
 
 

@@ -29,7 +29,7 @@ def test_storm_reports_a_broken_invariant_and_a_crashed_server(kind: Kind, start
         storm.valid_calls(500)
         with server.client() as client:
             client.execute("ZADD", "emq:{q}:pending", 0, "JOB0NgWEfAEJfz")
-            with pytest.raises(StormError, match="not sound:\nq: JOB0NgWEfAEJfz is in pending and has no row"):
+            with pytest.raises(StormError, match="not sound:\nq: JOB0NgWEfAEJfz is in pending but has no row"):
                 storm.check()
             client.execute("FLUSHALL")
         server.kill9()

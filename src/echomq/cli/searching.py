@@ -24,7 +24,8 @@ Since: TypeAlias = Annotated[
     typer.Option(
         "--since",
         metavar="TIME",
-        help="Select only jobs from this time onwards, such as 12h (ago), 22:00, yesterday or '2027-01-04 9:00'.",
+        help="Select only jobs that finished (or were sent, if unfinished) since this time, such as 12h (ago), "
+        "22:00, yesterday or '2027-01-04 9:00'.",
     ),
 ]
 Until: TypeAlias = Annotated[
@@ -32,7 +33,8 @@ Until: TypeAlias = Annotated[
     typer.Option(
         "--until",
         metavar="TIME",
-        help="Select only jobs up to this time. A date without a time includes that whole day.",
+        help="Select only jobs that finished (or were sent, if unfinished) by this time. "
+        "A date without a time includes that whole day.",
     ),
 ]
 Zone: TypeAlias = Annotated[

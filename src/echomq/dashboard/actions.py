@@ -61,7 +61,7 @@ _DONE_MESSAGES: Final = {
     "reschedule": "Rescheduled the job.",
     "pause-queue": "Paused the queue. None of its jobs will start until you resume it.",
     "resume-queue": "Resumed the queue.",
-    "set-queue": "Changed the limit for all workers.",
+    "set-queue": "Changed the limit, which applies across all workers.",
     "pause-lane": "Paused the lane. None of its jobs will start until you resume it.",
     "resume-lane": "Resumed the lane.",
     "limit-lane": "Changed the lane's concurrency limit.",

@@ -42,7 +42,7 @@ def by_id(visit: Visit, text: str | None) -> Html:
         )
         for queue, job_id in (match for match in found or () if isinstance(match, tuple)):
             links.append(
-                link(visit.url("job", queue=queue, id=job_id), f"Open the job with this own id in {short(queue)}")
+                link(visit.url("job", queue=queue, id=job_id), f"Open the job with a matching own id in {short(queue)}")
             )
     return join(html('<p class="lead">{}</p>', anchor) for anchor in links)
 

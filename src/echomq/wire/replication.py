@@ -151,7 +151,7 @@ class ReplicatedPipeline(Pipeline[S]):
         if count > wanted and not state.warned:
             state.warned = True
             _log.warning(
-                "%s has %s, but replicas=%d: a failover may promote one that lacks confirmed jobs; "
+                "%s has %s, but replicas=%d: a failover may promote a replica that lacks confirmed jobs; "
                 "set replicas=%d, unless the others are never promoted",
                 self._address,
                 counted(count, "replica"),

@@ -27,7 +27,7 @@ def test_id_found_in_two_queues_requires_the_queue_argument(mq: EchoMQ) -> None:
     job_id = mint()
     for queue in "ab":
         mq.run(jobs.enqueue(queue, job_id, b"x"))
-    with pytest.raises(InvalidInputError, match="in the queues a, b: choose one with queue="):
+    with pytest.raises(InvalidInputError, match=r"in several queues \(a, b\): choose one with queue="):
         mq.cancel(job_id)
 
 

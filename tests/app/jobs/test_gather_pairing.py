@@ -79,10 +79,7 @@ def test_changed_calls_get_results_by_position_with_a_warning(mq: EchoMQ, caplog
     job = reversing(mq, lambda is_later: [echo.s(n + is_later) for n in range(3)])
     burst(mq)
     assert [each[0] for each in job.get(0)] == [2, 1, 0]
-    assert (
-        "the calls of gather 'all' differ from those that it sent earlier, so results are matched by position"
-        in caplog.text
-    )
+    assert "gather 'all' got different calls than in an earlier run, so results are matched by position" in caplog.text
 
 
 def test_a_record_without_fingerprints_is_paired_by_position(mq: EchoMQ, caplog) -> None:

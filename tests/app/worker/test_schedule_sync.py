@@ -183,7 +183,7 @@ async def test_unserializable_schedule_argument_prevents_worker_start(server: Se
 def test_duplicate_schedule_name_in_a_queue_raises_job_definition_error(first: ScheduleOption) -> None:
     mq = EchoMQ("valkey://localhost:1", default_queue="a")
     mq.job(name="one", schedule=first)(lambda: None)
-    with pytest.raises(JobDefinitionError, match="'one' and 'two' both declare a schedule 'x' in queue 'a'"):
+    with pytest.raises(JobDefinitionError, match="'one' and 'two' both declare a schedule named 'x' in queue 'a'"):
         mq.job(name="two", schedule=Every(hours=2, name="x"))(lambda: None)
     assert list(mq.jobs) == ["one"]
     mq.job(name="three", schedule=Every(hours=2, name="x"), queue="b")(lambda: None)
@@ -191,7 +191,7 @@ def test_duplicate_schedule_name_in_a_queue_raises_job_definition_error(first: S
 
 def test_schedule_named_after_its_job_conflicts_with_the_unnamed_schedule() -> None:
     mq = EchoMQ("valkey://localhost:1", default_queue="a")
-    with pytest.raises(JobDefinitionError, match="'one' has twice a schedule 'one'"):
+    with pytest.raises(JobDefinitionError, match="'one' declares more than one schedule named 'one'"):
         mq.job(name="one", schedule=[Every(hours=2), Cron("@daily", name="one")])(lambda: None)
 
 

@@ -94,7 +94,9 @@ class Isolation:
         if (not alone and len(self._running) < self._max_running) or self._free_turns(alone=alone) > 0:
             self._running.append((active, alone))
             if alone:
-                log.warning("%s, so it runs by itself in a fresh process, as it may kill workers", why)
+                log.warning(
+                    "%s, so it runs by itself in a fresh process, as it may kill workers (the job is now isolated)", why
+                )
             return None
         if alone and not has_waited:
             log.warning(

@@ -156,8 +156,8 @@ class Gather:
         if (places := paired(sent, self._fingerprints())) is not None:
             return [ids[place] for place in places]
         _log.warning(
-            "job %s: the calls of %s differ from those that it sent earlier, so results are matched by position; "
-            "build the calls from arguments and recorded values",
+            "job %s: %s got different calls than in an earlier run, so results are matched by position; "
+            "build the calls only from the job's arguments and the results of its steps",
             self._memo.id,
             words(self._entry),
         )

@@ -165,7 +165,7 @@ class OutputWriter:
     def _warn_once(self, error: EchoMQError) -> None:
         if self._warning.is_first():
             _log.warning(
-                "job %s (%s) continues, but its listeners will get no items until the server accepts them again: %s",
+                "job %s (%s) continues, but its listeners will get no items until the server accepts writes again: %s",
                 self._job.id,
                 self._job.name,
                 error,

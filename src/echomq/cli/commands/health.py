@@ -80,7 +80,7 @@ def health(
       4  work has been overdue for longer than --late, or a lease expired
          over 5 seconds ago and has not been recovered
       5  the server is too full (maxmemory) to accept new jobs
-      6  with --here: a job process has not loaded the app or a dependency
+      6  with --here: a job process could not load the app or a dependency
     If several apply, the lowest nonzero code is used.
 
     \b

@@ -86,9 +86,7 @@ def job(
     ] = None,
     remove: Annotated[
         bool,
-        typer.Option(
-            "--remove", help="Delete the job. Fails if a worker has been running it for more than 0.35 seconds."
-        ),
+        typer.Option("--remove", help="Delete the job. Fails if the job is running, unless it has only just started."),
     ] = False,
     send_again: Annotated[
         bool,

@@ -102,8 +102,8 @@ def lanes(
 ) -> None:
     """List the lanes, or act on one.
 
-    The lane with the most pending jobs comes first. A lane is listed while it has a job or a setting. Naming an
-    unlisted lane without --new causes a warning, or an error if the queue has never finished a job.
+    The lane with the most pending jobs comes first. A lane is listed while it has a job or a setting. To change a
+    lane that is not listed, pass --new. Otherwise you get a warning, or an error if the queue has never finished a job.
 
     --limit and --rate override the jobs' lane_limit and lane_rate options. The value none restores the setting from
     your code, if there is one, and exempt lifts the limit entirely. To delete a lane's pending jobs, use echomq jobs

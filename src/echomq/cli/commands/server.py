@@ -40,6 +40,8 @@ def server(
     if home is None and (mq := chosen_app.app()):
         server = mq.backend.connections.server
         if not isinstance(source := server.source(quiet=True), EmbeddedSource):
-            raise InvalidInputError(f"the app uses {server!r}, not the embedded server: pass --home to run one anyway")
+            raise InvalidInputError(
+                f"the app uses {server!r}, not the embedded server: pass --home to start an embedded server anyway"
+            )
         home, durable = source.home, durable or source.durable
     serve(home, durable=durable)

@@ -246,8 +246,8 @@ def fresh_ids(what: str, mint: Callable[[], str]) -> Iterator[str]:
     for _ in range(_MAX_MINTS):
         yield mint()
     raise EchoMQError(
-        f"{what}: {_MAX_MINTS} newly generated ids in a row were already taken; is another host generating ids with "
-        "the same clock and node number?"
+        f"{what}: {_MAX_MINTS} newly generated ids in a row were already taken; another process is probably "
+        "generating the same ids, so try again"
     )
 
 

@@ -94,7 +94,7 @@ def beat(queue: str, name: str, info: bytes | str, *, forget_ms: int = FORGET_MS
     """Record a worker's heartbeat and JSON `info` at the server's time. Return the number of registered workers."""
     encoded_info = payload_of(info)
     if not encoded_info:
-        raise InvalidInputError(f"the info of worker {name!r} is empty: pass at least {{}}, or call unregister")
+        raise InvalidInputError(f"info must not be empty for worker {name!r}: pass at least {{}}, or call unregister")
     return _heartbeat(queue, within("worker name", name, MAX_NAME), encoded_info, forget_ms)
 
 
