@@ -151,14 +151,13 @@ async def test_unknown_job_dies_after_unknown_patience(mq: EchoMQ, working, queu
     await mq.aclose()
 
 
-def test_log_counts_the_known_names_that_the_stored_error_does_not_list(mq: EchoMQ, queue: str, caplog) -> None:
+def test_log_says_once_how_many_names_the_worker_knows(mq: EchoMQ, queue: str, caplog) -> None:
     for name in ("mail.send", "report", "backup"):
         mq.job(name=name)(lambda: None)
-    job_id = mint()
-    mq.run(jobs.enqueue(queue, job_id, json.dumps({"v": 1, "job": "mail.sent"})))
-    burst(mq, unknown_patience=0)
-    error = mq.run(metrics.row(queue, job_id))["last_error"].decode()
-    assert error == f"unknown job 'mail.sent'; this worker knows: 'mail.send'; {HOW}"
+    for _ in range(2):
+        mq.run(jobs.enqueue(queue, mint(), json.dumps({"v": 1, "job": "mail.sent"})))
+    burst(mq)
+    assert f"unknown job 'mail.sent'; this worker knows: 'mail.send'; {HOW}" in caplog.text
     advice = (
         "no worker knows the job mail.sent (this worker has 3 job names; errors show only similar ones): "
         "check the name, or list the job's module in EchoMQ(imports=[...]) or with --import"

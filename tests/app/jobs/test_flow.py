@@ -283,7 +283,7 @@ def bad(mq: EchoMQ):
         "two groups": (lambda: chain(group(page.s(1)), group(page.s(2))), "a group cannot follow a group"),
         "nothing before it": (
             lambda: flow(bind.s([]), [page.s(previous())]).enqueue(),
-            r"^argument .number. of job .page. .* is previous\(\), and no job",
+            r"^argument .number. of job .page. .* is previous\(\), but no job",
         ),
         "alone": (
             lambda: mq.enqueue_many([page.s(previous())]),

@@ -240,7 +240,9 @@ def test_sync_factories_run_in_threads_and_async_factories_on_the_event_loop(mq:
 
 def test_enqueue_rejects_a_value_for_an_injected_argument(mq: EchoMQ, queue: str) -> None:
     work = job_of(mq, "plain", value, lambda sent, given: None)
-    with pytest.raises(TypeError, match=r"argument 'given' cannot be passed, .* provides it with Depends\(value\)"):
+    with pytest.raises(
+        TypeError, match=r"argument 'given' cannot be passed, because the worker provides it with Depends\(value\)"
+    ):
         work.enqueue(1, given="mine")
     with pytest.raises(TypeError, match="too many positional arguments"):
         work.enqueue(1, "mine")

@@ -62,7 +62,7 @@ def taking(annotation: Any) -> Any:
     [
         (
             datetime | str,
-            r"the members of datetime.datetime \| str are all text in JSON, .*: use only one .*, or a sep",
+            r"the members of datetime.datetime \| str are all text in JSON, .*: use only one of the types, or a",
         ),
         (list[UUID | str], r"the members of uuid.UUID \| str are all text in JSON"),
         (list[int] | set[int], r"list\[int\] \| set\[int\] are all lists in JSON"),

@@ -17,6 +17,7 @@ from echomq import InvalidInputError, Worker, chain, mint, previous
 from echomq.django import _outbox, drain, mq, outbox
 from echomq.django.models import OnceKey, OutboxRow
 from echomq.identity.minter import Minter
+from echomq.identity.once import Once
 from echomq.telemetry import hub
 from support.servers import wait_until
 
@@ -151,7 +152,7 @@ class WithCommits(Committing):
         transaction.set_autocommit(False)
         try:
             for work in (once, outbox.flush, lambda: outbox.add(connection, note.s("rolled back"))):
-                _outbox._relay._warned.clear()
+                _outbox._relay._warnings = Once()
                 with self.assertLogs("echomq.outbox") as logs:
                     work()
                 assert ["set_autocommit(False)" in line for line in logs.output] == [True]
