@@ -230,7 +230,7 @@ def test_missing_or_wrong_echomq_app_setting_error_suggests_a_fix(project: Proje
     project.write("pytest.ini", "[pytest]\npythonpath = .\n")
     assert "set echomq_app = tasks:mq in pytest's settings" in project.run()
     project.write("pytest.ini", "[pytest]\npythonpath = .\nechomq_app = tasks:mk\n")
-    assert "module 'tasks' has no 'mk'; write tasks:mq" in project.run()
+    assert "module 'tasks' has no attribute 'mk'; use tasks:mq" in project.run()
 
 
 @pytest.mark.slow

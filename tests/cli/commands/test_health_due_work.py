@@ -41,7 +41,7 @@ def test_worker_with_timed_out_threads_in_every_slot_is_reported_as_stuck(
             waiting, health = hang.enqueue(), run_cli("health", queue)
             assert (health.code, run_cli("health", "--here").code) == (3, 4)
             told = (health.out, waiting.info().why, mq.queue(queue).info().why, run_cli("job", waiting.id).out)
-            assert all("held by a thread that timed out" in text for text in told)
+            assert all("held by a thread that has timed out" in text for text in told)
             assert "stuck, timed-out threads hold 2 slots" in run_cli("workers").out
             assert "Nothing is stuck" not in page(mq, "No job can start in")
             page(mq, "This worker is stuck.", "/workers")

@@ -46,7 +46,7 @@ def copy(world):
     def transfer(app):
         source, destination = (echomq.connect(f"unix:///simulated/copy?db={db}", lease_node=False) for db in (1, 0))
         copies.append(QueueCopy(source, destination, (), "", lambda *_: None))
-        copies[-1].check(restart=True)
+        copies[-1].check(restart=True, to_folder=False)
         copies[-1].run()
 
     copies, markers = [], [keys(queue).copying for queue in "ab"]
