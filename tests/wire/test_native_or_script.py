@@ -228,7 +228,7 @@ def test_advised_acl_allows_native_commands_or_the_error_names_the_missing_grant
         assert conn.run(jobs.enqueue_at(queue, mint(), b"p", at_ms=PAST)).name == "SCHEDULED"
         assert conn.run(jobs.promote(queue)) == 1
     if server.kind is Kind.REDIS:  # whose module commands are in no category: by name, or as scripts
-        with connect(url, wire=6) as conn, pytest.raises(ServerError, match=r"NOPERM.*; give the user \+emq\.promote"):
+        with connect(url, wire=6) as conn, pytest.raises(ServerError, match=r"NOPERM.*; grant the user \+emq\.promote"):
             conn.run(jobs.promote(queue))
         with server.client() as client:
             client.execute("ACL", "SETUSER", "mail", "+emq.promote")
