@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Collection
 from functools import partial
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from echomq.protocol.call import Call, Plan, Reply
@@ -72,7 +72,8 @@ def sample(queues: Collection[str], home: str, *, is_cluster: bool) -> Plan[Samp
 def _any_base(queues: Collection[str]) -> str:
     """Return a pattern that matches the base of each of the queues, and as few others as possible."""
     bases = [keys(queue).base for queue in queues]
-    prefix = escaped(os.path.commonprefix(bases))  # noqa: RUF071  (these are not paths)
+    common = takewhile(lambda characters: len(set(characters)) == 1, zip(*bases, strict=False))
+    prefix = escaped("".join(characters[0] for characters in common))
     return prefix if len(bases) == 1 else prefix + "*}:"
 
 
