@@ -168,10 +168,8 @@ def test_client_arriving_around_idle_shutdown_gets_a_working_server(
             for number in range(50):
                 assert client.execute("INCR", f"turn{turn}") == number + 1
         source.release()
-        # Arrive at another point of the old server's end each time.
-        wait_until(lambda t=turn: is_gone(home) or time.monotonic() > t, seconds=1)
-        pause = threading.Event()
-        pause.wait(0.04 + turn * 0.01)
+        # Arrive at another point of the old server's shutdown each time. The test must pass after any delay.
+        time.sleep(0.04 + turn * 0.01)
     source.prepare()
     assert int(call(home, "DBSIZE")) == 12
     source.release()

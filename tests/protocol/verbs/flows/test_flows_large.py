@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 from itertools import islice
 from typing import Any
@@ -17,9 +18,11 @@ from echomq.protocol.large_flows import UPLOAD_TTL_MS, NodeArgs, add_in_steps, f
 from echomq.protocol.replies import Admission, State
 from echomq.protocol.verbs import admin, flows, jobs
 from echomq.protocol.verbs.flows import Node
+from echomq.wire import connect
 from support.call_runner import Scene
 from support.flow_scenes import add, add_in_part, beside, claimed, everything, node, state, waits_for
 from support.job_scenes import found
+from support.servers import Server
 
 # A flow of two parts takes two calls each to check, upload and build, and one to release.
 ACCEPTED, BUILT = 4, 6
@@ -139,14 +142,15 @@ def test_large_payloads_are_sent_in_separate_calls_and_arrive_unchanged(scene: S
     assert [job.payload for job in claimed(scene).values()] == [payload] * 3
 
 
-def test_one_event_is_published_per_flow_node(scene: Scene) -> None:
-    plan: Any = observed(flows.add(wide(scene)), events=True)
-    trip = next(plan)
-    while not isinstance(trip, list):
-        trip = plan.send(scene.run(trip))
-    assert len(trip) == 121
-    with pytest.raises(StopIteration):
-        plan.send([None] * 121)
+def test_one_event_is_published_per_flow_node(server: Server, scene: Scene) -> None:
+    root = wide(scene)
+    with server.client() as listener, connect(server.url, lease_node=False) as conn:
+        listener.execute("SUBSCRIBE", scene.keys.events)
+        conn.run(observed(flows.add(root), events=True))
+        scene.execute("PUBLISH", scene.keys.events, "the end")
+        events = [json.loads(message) for message in iter(lambda: listener.receive()[2], b"the end")]
+    assert sorted(event["job"] for event in events) == sorted(each.id for each in (root, *root.children))
+    assert {event["event"] for event in events} == {"enqueued"}
 
 
 def test_results_are_read_in_pages(scene: Scene) -> None:
