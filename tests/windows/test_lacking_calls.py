@@ -21,7 +21,11 @@ from support.subprocesses import Process, python
 PACKAGE = Path(echomq.__file__).parent
 
 AS_ON_WINDOWS = """
-import asyncio, ctypes, os, select, shutil, signal, socket, ssl, subprocess, sys, sysconfig, tempfile, uuid, zoneinfo
+import os
+os.supports_dir_fd.clear()  # read when shutil is imported; otherwise its rmtree would need O_NONBLOCK
+os.process_cpu_count = os.cpu_count  # otherwise it would need sched_getaffinity
+
+import asyncio, ctypes, select, shutil, signal, socket, ssl, subprocess, sys, sysconfig, tempfile, uuid, zoneinfo
 import http.server, psutil, typer
 from unittest.mock import MagicMock
 

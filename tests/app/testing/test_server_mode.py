@@ -177,6 +177,7 @@ def test_apps_with_different_fences_can_reuse_one_throwaway_server() -> None:
                 trial.mq.run(jobs.pending_size("default"))
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_throwaway_server_exits_after_its_owner_process_is_killed(tmp_path: Path) -> None:
     reading, writing = os.pipe()
     pid = os.fork()
@@ -198,6 +199,7 @@ def test_throwaway_server_exits_after_its_owner_process_is_killed(tmp_path: Path
 
 
 @pytest.mark.parametrize("own", [True, False])
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_forked_child_exiting_the_block_leaves_the_parents_server_and_jobs(server: Server, *, own: bool) -> None:
     mq, ran = make()
     with mq.testing(None if own else server.url):
