@@ -11,7 +11,8 @@ import pytest
 
 from echomq import EchoMQ
 from support.manual import DOCS
-from support.servers import Kind, Server, available, wait_until
+from support.requirements import each_server
+from support.servers import Kind, Server, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -49,7 +50,7 @@ class StockServer(Server):
         return {*self.execute("KEYS emq:*"), *self.execute("KEYS other:*")}
 
 
-@pytest.fixture(params=available())
+@pytest.fixture(params=each_server())
 def stock(request):
     with StockServer(request.param) as server:
         yield server

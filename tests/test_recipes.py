@@ -189,6 +189,7 @@ def test_many_primaries_recipe_spreads_its_queues_over_all_primaries(recipe, clu
     assert len(obvious) == 5
 
 
+@pytest.mark.slow
 def test_two_queues_share_one_budget_of_tokens(recipe, server, monkeypatch):
     monkeypatch.setenv("LIMITS_URL", f"valkey+{server.url}")
     budget = recipe("rate-limited-api", 1)

@@ -8,11 +8,11 @@ import pytest
 
 from support.call_runner import Scene
 from support.native import NativeRunner, Pair
-from support.requirements import require_module
-from support.servers import Kind, Server, available
+from support.requirements import each_server, require_module
+from support.servers import Kind, Server
 
 
-@pytest.fixture(scope="session", params=available(), ids=str)
+@pytest.fixture(scope="session", params=each_server(), ids=str)
 def kind(request: pytest.FixtureRequest) -> Kind:
     """Each kind of server in turn."""
     require_module()

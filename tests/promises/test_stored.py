@@ -51,7 +51,7 @@ def test_jobs_stored_by_an_earlier_version_are_processed(program: Path) -> None:
 def test_jobs_stored_by_version_0_4_are_processed_after_echomq_copy(
     destination: str, request: pytest.FixtureRequest
 ) -> None:
-    """CI also runs this with Redis 7.0 as the destination, which refuses the embedded Valkey's dumps."""
+    """`make test-all` repeats this with Redis 7.0 as the destination, which refuses the embedded Valkey's dumps."""
     url = request.getfixturevalue(destination).url
     with embedded.folder() as home:
         embedded.copy_folder(Path(__file__).with_name("stored") / "3d8a50fa", home)

@@ -128,6 +128,7 @@ def test_source_scan_detects_code_that_matches_on_error_text(code: str) -> None:
     assert list(wording_read_in(code)) == [code]
 
 
+@pytest.mark.slow
 def test_only_allowed_modules_match_on_error_text() -> None:
     sources = {file.relative_to(PACKAGE).as_posix(): file.read_text() for file in PACKAGE.rglob("*.py")}
     found = {

@@ -1,4 +1,4 @@
-"""Skips the tests that need something which this machine lacks: Linux, or a C compiler."""
+"""Skips the tests that need something which this machine lacks: Linux, a kind of server, or a C compiler."""
 
 from __future__ import annotations
 
@@ -11,12 +11,18 @@ from pathlib import Path
 import pytest
 
 from echomq.wire.module_file import find_module, module_path
+from support.servers import Kind, available
 
 
 def require_linux(feature: str) -> None:
     """Skip the running test unless on Linux. `feature` names the Linux feature that the test needs."""
     if sys.platform != "linux":
         pytest.skip(f"needs Linux, for {feature}")
+
+
+def each_server() -> list[object]:
+    """Return the parameters that repeat a test on each available kind of server. CI runs only the bundled one's."""
+    return [pytest.param(kind, marks=() if kind is Kind.VALKEY else pytest.mark.release) for kind in available()]
 
 
 def find_compiler() -> list[str] | None:

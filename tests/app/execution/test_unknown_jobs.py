@@ -281,6 +281,7 @@ def apart() -> None: ...
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("forked_job_processes")
 def test_process_job_with_mismatched_arguments_respects_unknown_patience(server: Server) -> None:
     with in_processes.testing(server.url):
         job = apart.handle(mint())

@@ -266,6 +266,7 @@ def refused() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("forked_job_processes")
 def test_failed_step_in_a_job_process_is_named_in_the_job_info(server: Server) -> None:
     with in_processes.testing(server.url):
         job = refused.enqueue()
@@ -275,6 +276,7 @@ def test_failed_step_in_a_job_process_is_named_in_the_job_info(server: Server) -
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("forked_job_processes")
 def test_job_process_records_its_waits_and_a_cleanup_step_despite_a_fatal_error(server: Server) -> None:
     with in_processes.testing(server.url):
         job = doomed.enqueue()
@@ -284,6 +286,7 @@ def test_job_process_records_its_waits_and_a_cleanup_step_despite_a_fatal_error(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("forked_job_processes")
 def test_a_job_process_resumes_after_its_death_and_after_waits(server: Server, tmp_path: Path) -> None:
     with in_processes.testing(server.url):
         job = apart.enqueue(str(tmp_path / "ran"))

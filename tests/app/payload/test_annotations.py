@@ -5,6 +5,8 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+import pytest
+
 from support.servers import Server
 from support.subprocesses import python
 
@@ -32,6 +34,7 @@ print(job.get())
 """
 
 
+@pytest.mark.slow
 def test_unresolvable_annotation_does_not_affect_other_argument_and_result_types(
     server: Server, tmp_path: Path
 ) -> None:

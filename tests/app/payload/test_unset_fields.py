@@ -138,6 +138,7 @@ def update(patch: Patch, before: object = None) -> dict:
 
 
 @pytest.mark.parametrize("codec", [None, Zipped()])
+@pytest.mark.slow
 def test_random_nested_models_keep_their_values_and_set_fields(codec):
     arguments = Arguments("trees", takes_trees)
     for seed in range(30):

@@ -53,6 +53,7 @@ with mq.testing(os.environ["URL"]):
     assert done.stdout == "ran shop.mail\n", done.stderr
 
 
+@pytest.mark.slow
 def test_eager_mode_imports_the_modules_listed_in_imports(shop: dict[str, Any]) -> None:
     program = """
 from shop.app import mq

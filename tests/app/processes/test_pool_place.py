@@ -130,6 +130,7 @@ async def cancel(job):
     await state_is(job, State.DEAD)
 
 
+@pytest.mark.usefixtures("forked_job_processes")
 async def test_random_cancellations_neither_reload_dependencies_nor_affect_other_jobs(tasks, events, monkeypatch):
     monkeypatch.setattr("echomq.app.processes.process_pool.CANCEL_S", 60)
     rng = random.Random(1)
@@ -143,6 +144,7 @@ async def test_random_cancellations_neither_reload_dependencies_nor_affect_other
     assert len(events("load")) == len(events("unload")) == 1
 
 
+@pytest.mark.usefixtures("forked_job_processes")
 async def test_dependency_load_continues_after_cancel_and_serves_the_next_job(tasks, events, tmp_path):
     (tmp_path / "slow load").touch()
     async with serving(tasks, pool=2):
@@ -157,6 +159,7 @@ async def test_dependency_load_continues_after_cancel_and_serves_the_next_job(ta
 
 
 @pytest.mark.parametrize("hangs", [False, True])
+@pytest.mark.usefixtures("forked_job_processes")
 async def test_cancelled_batch_call_keeps_its_process_unless_it_hangs(tasks, events, tmp_path, monkeypatch, hangs):
     monkeypatch.setattr("echomq.app.processes.process_pool._FINISH_S", 0.01 if hangs else 120)
     (tmp_path / "slow call").touch()
@@ -170,6 +173,7 @@ async def test_cancelled_batch_call_keeps_its_process_unless_it_hangs(tasks, eve
     assert len(events("load")) == 1 + hangs
 
 
+@pytest.mark.usefixtures("forked_job_processes")
 async def test_cancelled_batch_call_that_may_finish_is_ended_by_its_timeout(tasks, events, tmp_path, monkeypatch):
     hour, cancel_within = 3_600, JobProcess.cancel
     monkeypatch.setattr("echomq.app.processes.process_pool._FINISH_S", 3 * hour)
@@ -183,6 +187,7 @@ async def test_cancelled_batch_call_that_may_finish_is_ended_by_its_timeout(task
         await until(lambda: not alive(events("call")[0][1]))
 
 
+@pytest.mark.usefixtures("forked_job_processes")
 async def test_a_cancelled_batch_that_raises_is_not_called_again_in_halves(tasks, events):
     jobs = [await tasks.embed.aenqueue(tasks.Patch(name="watch")) for _ in range(4)]
     async with serving(tasks):
@@ -276,6 +281,7 @@ async def test_job_runs_in_another_process_when_one_process_fails_to_load(tasks,
         assert await waiting.result(120) == "0"
 
 
+@pytest.mark.usefixtures("forked_job_processes")
 async def test_failing_dependency_does_not_restart_a_process_that_has_loaded_another_one(tasks, events):
     async with serving(tasks, queues=None):
         await answer(tasks.predict)

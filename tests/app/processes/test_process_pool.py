@@ -132,6 +132,7 @@ def pids(tmp_path: Path) -> list[tuple[int, int]]:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("forked_job_processes")
 def test_process_job_reports_its_worker_id_and_error_class(tasks: ModuleType) -> None:
     whose, fails = tasks.whose.enqueue(), tasks.fails.enqueue()
     burst(tasks.mq, pool=1)
@@ -153,6 +154,7 @@ def test_job_processes_are_reused_up_to_the_pool_size(tasks: ModuleType, tmp_pat
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("forked_job_processes")
 def test_process_is_not_killed_after_its_job_extends_the_timeout(tasks: ModuleType, tmp_path: Path, queue: str) -> None:
     tasks.extends.enqueue()
     burst(tasks.mq)
@@ -174,6 +176,7 @@ def test_job_process_is_replaced_when_due_for_recycling(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("forked_job_processes")
 def test_return_value_of_a_process_job_is_stored_as_its_result(tasks: ModuleType) -> None:
     job = tasks.gives.enqueue(5)
     burst(tasks.mq)
@@ -207,6 +210,7 @@ def test_job_that_crashes_its_process_dies_after_three_stalls_with_the_cause_log
     assert tasks.mq.run(metrics.counts(queue)).completed == 5
 
 
+@pytest.mark.slow
 def test_process_is_killed_when_its_job_times_out(tasks: ModuleType, dead_rows: Rows, tmp_path: Path) -> None:
     tasks.limited.enqueue()
     other = tasks.who.enqueue()
@@ -255,6 +259,7 @@ def test_job_processes_exit_when_their_worker_is_killed(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("forked_job_processes")
 async def test_process_job_can_still_complete_after_being_cancelled_by_worker_stop(
     tasks: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -292,6 +297,7 @@ async def test_pool_kill_is_not_reported_as_a_process_crash(tasks: ModuleType, t
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("forked_job_processes")
 async def test_system_exit_in_an_asyncio_task_does_not_end_the_job_process(tasks: ModuleType, queue: str) -> None:
     payload = tasks.exits.payload((), {})
     pool = ProcessPool(run_job_process, Address(f"{tasks.__name__}:mq"), 1, lambda process: False, 30)

@@ -264,6 +264,7 @@ def apart() -> tuple[datetime, datetime]:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("forked_job_processes")
 def test_interval_is_available_in_a_job_process(
     server: Server, queue: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

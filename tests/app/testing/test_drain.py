@@ -333,6 +333,7 @@ def dies(how: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("forked_job_processes")
 def test_process_job_error_is_reported_as_job_failed_with_traceback_text(server: Server) -> None:
     with dying.testing(server.url):
         dies.options(max_attempts=1).enqueue("raise")

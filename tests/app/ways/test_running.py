@@ -229,9 +229,14 @@ def patient_with_cleanups(monkeypatch):
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
-@pytest.mark.parametrize("has_middleware", [False, True], ids=["no middleware", "middleware"])
-@pytest.mark.parametrize("host", HOSTS)
+@pytest.mark.parametrize(
+    "has_middleware", [pytest.param(False, marks=pytest.mark.slow), True], ids=["no middleware", "middleware"]
+)
+@pytest.mark.parametrize(
+    "host", [pytest.param(host, marks=() if host == "worker" else pytest.mark.slow) for host in HOSTS]
+)
 @pytest.mark.parametrize("place", ["here", pytest.param("in a job process", marks=pytest.mark.slow)])
+@pytest.mark.usefixtures("forked_job_processes")
 async def test_every_kind_of_job_has_the_expected_outcome(server, tmp_path, place, host, has_middleware):
     mq = WITH_MIDDLEWARE if has_middleware else WITHOUT_MIDDLEWARE
     kinds = [kind for kind in KINDS if ("process" in kind) == (place != "here")]

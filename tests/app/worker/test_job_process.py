@@ -165,6 +165,7 @@ async def test_sync_and_async_jobs_run_in_the_main_thread_of_the_job_process(ser
 
 @pytest.mark.slow
 @pytest.mark.parametrize("begun", [True, False], ids=["while it waits", "as it arrives"])
+@pytest.mark.usefixtures("forked_job_processes")
 async def test_cancel_request_interrupts_a_coroutine_without_killing_the_process(
     server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, begun: bool
 ) -> None:

@@ -55,6 +55,7 @@ async def two_workers(mq, checks):
 
 
 @pytest.mark.parametrize("keeps_data", [False, True])
+@pytest.mark.slow
 async def test_every_worker_reports_a_restart_once_if_the_data_is_gone(start_server, checks, caplog, keeps_data):
     server = start_server(aof=keeps_data)
     async with EchoMQ(server.url) as mq:

@@ -84,6 +84,7 @@ def sizes(folder: Path) -> list[int]:
     return [size for size, _ in noted(folder / "calls")]
 
 
+@pytest.mark.slow
 def test_job_process_runs_batches_in_its_main_thread_and_halves_failing_ones(mq, start, tmp_path) -> None:
     sent = [job for item in ("a", "raises", "b", "c") for tag in "12" for job in send(mq, "apart", [item], tag)]
     worker = start("--pool", "1")

@@ -134,6 +134,7 @@ async def test_stop_notice_reaches_other_primaries_when_one_is_dead(own_cluster:
         await until(lambda: scene.home.execute("HGET", keys(scene.near).job(job.id), "run") == b"1 stopping")
 
 
+@pytest.mark.slow
 async def test_worker_starting_with_a_frozen_primary_serves_the_other_queues(own_cluster: ClusterServers) -> None:
     scene = Scene(own_cluster, far_queues=2)
     scene.mq.job(name="report", queue=scene.far_queues[0], schedule=Every(hours=1))(lambda: None)

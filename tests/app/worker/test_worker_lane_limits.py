@@ -6,6 +6,8 @@ import asyncio
 import time
 from pathlib import Path
 
+import pytest
+
 from echomq import EchoMQ, Worker, current_job
 from echomq.protocol.keys import keys
 from support.apps import burst
@@ -52,6 +54,7 @@ async def test_lane_rate_and_pause_work_on_a_cluster_with_many_queues(cluster: C
     assert all(at - began > 0.1 * (n // 2) for each in starts.values() for n, at in enumerate(each))
 
 
+@pytest.mark.slow
 def test_job_of_a_killed_worker_still_fills_its_lane_and_its_rerun_counts_against_the_rate(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:

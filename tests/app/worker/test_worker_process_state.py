@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import shutil
 import signal
-import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from echomq import EchoMQ
-from support.requirements import require_linux
+from support.privileges import UNSHARE_PIDS
 from support.servers import Server, wait_until
 from support.subprocesses import NOTING, Process, python
 
@@ -216,14 +215,12 @@ def test_starting_a_process_does_not_wait_for_a_child_that_a_job_forks_meanwhile
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.privileged("PID namespaces")
 def test_worker_as_pid_1_reaps_orphans_and_forwards_signals(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:
-    require_linux("PID namespaces")
-    unshare = ["unshare", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
-    if not shutil.which("unshare") or subprocess.run([*unshare, "true"], capture_output=True, check=False).returncode:
-        pytest.skip("this machine allows no PID namespaces")
-    inside = f"import os, sys; os.execvp('unshare', {unshare} + [sys.executable, '-m', 'echomq', 'worker', 'tasks:mq'])"
+    command = [*UNSHARE_PIDS, sys.executable, "-m", "echomq", "worker", "tasks:mq"]
+    inside = f"import os; os.execvp('unshare', {command})"
     tasks = TASKS + "\ndef stop():\n    assert os.getpid() == 2\n    os.kill(os.getppid(), signal.SIGTERM)\n"
     worker = Process(tmp_path, tasks, server, queue, command=("-c", inside))
     try:

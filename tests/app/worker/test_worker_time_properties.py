@@ -152,7 +152,9 @@ class Scenario:
         assert list(map(self.end_of, self.handles)) == [job.end or "expired" for job in model.jobs]
 
 
-@pytest.mark.parametrize("seed", range(FIRST, LAST + 1))
+@pytest.mark.parametrize(
+    "seed", [FIRST, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(FIRST + 1, LAST + 1))]
+)
 def test_random_jobs_obey_timing_rules_and_limits_on_the_test_clock(server: Server, queue: str, seed: int) -> None:
     with app_for(server, queue, seed) as mq, mq.testing(server.url):
         Scenario(mq, OnTestClock(mq, server), seed).run()

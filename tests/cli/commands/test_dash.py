@@ -37,6 +37,7 @@ def started(tmp_path, server, queue, monkeypatch):
     return start
 
 
+@pytest.mark.slow
 def test_read_only_dash_opens_the_browser_and_refuses_actions(started, queue):
     with started(*DASH, "--read-only", "--open") as (process, url):
         process.expect(f"opened {url}")

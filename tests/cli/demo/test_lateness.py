@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from echomq.cli.demo import run
 from echomq.cli.demo.files import list_files
 from echomq.cli.demo.records import RecordKind
@@ -9,6 +11,7 @@ from echomq.cli.demo.view import silent
 from support.embedded import folder
 
 
+@pytest.mark.slow
 def test_demo_schedules_timed_jobs_only_after_its_worker_has_run_a_job(tmp_path, monkeypatch):
     for number in range(20):
         (tmp_path / str(number)).write_text("text")

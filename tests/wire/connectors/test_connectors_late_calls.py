@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import fcntl
 import os
 import shutil
@@ -23,13 +22,14 @@ from echomq.wire import aconnect, connect
 from echomq.wire.resp import raw
 from support.deployments.certificates import Authority
 from support.own_scripts import key
+from support.privileges import drop_incoming_packets
 from support.requirements import require_linux
 from support.servers import Kind, Server, find_binary, free_port, wait_until
 
+needs_packet_loss = pytest.mark.privileged("socket filters")
+
 OPTIONS = {"lease_node": False, "timeout": 3_600, "call_timeout": 3_600, "connect_timeout": 3_600}
-SO_ATTACH_FILTER, SO_DETACH_FILTER, SO_MEMINFO = 26, 27, 55
-DROP_ALL = ctypes.create_string_buffer(struct.pack("HBBI", 0x06, 0, 0, 0))
-"""A socket filter with the one instruction `return 0`."""
+SO_DETACH_FILTER, SO_MEMINFO = 27, 55
 LINK_IP = "127.0.0.3"
 """A loopback address that no other test uses.
 
@@ -70,7 +70,7 @@ class LossyLink:
 
     @contextmanager
     def losing_packets(self):
-        self.client.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(DROP_ALL)))
+        drop_incoming_packets(self.client)
         yield
         wait_until(self._dropped_packets, what="a dropped packet")
         # The client's reset is dropped too. A keepalive probe makes its kernel send another.
@@ -92,7 +92,7 @@ class LossyLink:
 
 @pytest.fixture(params=["tcp", pytest.param("tls", marks=pytest.mark.extra)])
 def link(request, start_server, tmp_path, monkeypatch):
-    require_linux("socket filters")
+    require_linux("a second loopback address")
     for module in ("blocking_connection", "async_reconnect"):  # after a stall, a ping would be lost in the call's place
         monkeypatch.setattr(f"echomq.wire.connectors.{module}.IDLE_S", 3_600)
     if request.param == "tcp":
@@ -120,6 +120,7 @@ def wait_until_written(conn) -> None:
     wait_until(lambda: any(fcntl.ioctl(sock, termios.TIOCOUTQ, bytes(4))), what="a written call")
 
 
+@needs_packet_loss
 def test_blocking_call_that_timed_out_does_not_run_later(link, name):
     with connect(link.url, **OPTIONS) as conn:
         with link.losing_packets(), pytest.raises(DisconnectedError, match="may have run"):
@@ -128,6 +129,7 @@ def test_blocking_call_that_timed_out_does_not_run_later(link, name):
 
 
 @pytest.mark.slow
+@needs_packet_loss
 def test_interrupted_send_on_the_fast_path_does_not_run_later(link, queue):
     def interrupt():
         wait_until_written(conn)
@@ -156,6 +158,7 @@ def test_interrupted_send_on_the_fast_path_does_not_run_later(link, queue):
 
 
 @pytest.mark.slow
+@needs_packet_loss
 def test_blocking_call_to_a_replaced_primary_does_not_run_later(link, name):
     with connect(link.url, **OPTIONS) as conn, ThreadPoolExecutor() as threads, link.losing_packets():
         call = threads.submit(conn.execute, "SET", name, 1)
@@ -165,6 +168,7 @@ def test_blocking_call_to_a_replaced_primary_does_not_run_later(link, name):
     assert not link.finally_has(name)
 
 
+@needs_packet_loss
 def test_fork_during_a_call_does_not_make_the_parent_reset_its_connection(link, name):
     with connect(link.url, **OPTIONS) as conn, ThreadPoolExecutor() as threads:
         with link.losing_packets():
@@ -185,6 +189,7 @@ def test_connection_is_not_reset_after_answered_sends_on_the_fast_path(link, que
     assert (link.finally_has(keys(queue).job(job)), link.was_reset) == (True, False)
 
 
+@needs_packet_loss
 async def test_async_call_that_timed_out_does_not_run_later(link, name):
     async with aconnect(link.url, **OPTIONS) as conn:
         with link.losing_packets(), pytest.raises(DisconnectedError, match="may have run"):
@@ -194,6 +199,7 @@ async def test_async_call_that_timed_out_does_not_run_later(link, name):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("end", ["close", "timeout"])
+@needs_packet_loss
 async def test_cancelled_call_does_not_run_after_its_connection_has_ended(link, name, end):
     async with aconnect(link.url, **OPTIONS) as conn:
         gone = conn._reconnector.connection.gone
@@ -208,6 +214,7 @@ async def test_cancelled_call_does_not_run_after_its_connection_has_ended(link, 
 
 
 @pytest.mark.parametrize("link", ["tcp"], indirect=True)  # with TLS, uvloop closes the socket before it tells us
+@needs_packet_loss
 async def test_async_call_does_not_run_after_the_peer_has_closed_its_half(link, name):
     async with aconnect(link.url, **OPTIONS) as conn:
         with link.losing_packets():
@@ -219,6 +226,7 @@ async def test_async_call_does_not_run_after_the_peer_has_closed_its_half(link, 
         assert not link.finally_has(name)
 
 
+@needs_packet_loss
 async def test_cancelled_call_on_an_open_connection_runs_before_the_next_call(link, name):
     async with aconnect(link.url, **OPTIONS) as conn:
         with link.losing_packets():
@@ -229,6 +237,7 @@ async def test_cancelled_call_on_an_open_connection_runs_before_the_next_call(li
     assert not link.finally_has(name)
 
 
+@needs_packet_loss
 async def test_call_that_nobody_awaits_arrives_before_an_orderly_close(link, name):
     async with aconnect(link.url, **OPTIONS) as conn:
         with link.losing_packets():

@@ -30,12 +30,12 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.fixture
-def other_user() -> Iterator[None]:
-    if os.geteuid() != 0:
-        pytest.skip("only root can be another user for a moment")
-    os.seteuid(65534)
+def ordinary_user() -> Iterator[None]:
+    """Gives up root for the test, since root may write anywhere."""
+    user = os.geteuid()
+    os.seteuid(user or 65534)
     yield
-    os.seteuid(0)
+    os.seteuid(user)
 
 
 def test_folder_defaults_to_the_working_directory() -> None:
@@ -61,7 +61,7 @@ def test_search_skips_a_regular_file_named_echomq(project: Path) -> None:
     assert find_home() == project / ".echomq"
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a folder away")
+@pytest.mark.privileged("root")
 def test_search_skips_a_folder_owned_by_another_user(project: Path) -> None:
     (project / ".echomq").mkdir()
     (project / ".echomq" / "supervisor.pid").touch()
@@ -154,7 +154,7 @@ def test_file_in_place_of_the_folder_raises_a_clear_error(tmp_path: Path) -> Non
         source.release()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a folder away")
+@pytest.mark.privileged("root")
 def test_folder_owned_by_another_user_is_rejected(tmp_path: Path) -> None:
     home = tmp_path / "theirs"
     home.mkdir()
@@ -163,7 +163,7 @@ def test_folder_owned_by_another_user_is_rejected(tmp_path: Path) -> None:
         EmbeddedSource(home).prepare()
 
 
-@pytest.mark.usefixtures("other_user")
+@pytest.mark.usefixtures("ordinary_user")
 def test_permission_denied_on_creation_suggests_echomq_home() -> None:
     with pytest.raises(EmbeddedServerError, match=r"Permission denied.*writable for this user.*ECHOMQ_HOME"):
         open_folder(Path("/usr/share/echomq-test"))

@@ -24,6 +24,7 @@ from support.call_runner import Runner, Scene
 from support.embedded import call, copy_folder, folder, info, stop
 from support.every_verb import ALONE, FLOWS
 from support.raw import RawClient
+from support.requirements import each_server
 from support.servers import Kind, available, find_binary, wait_until
 
 STORED_BY_0_5 = Path(__file__).parents[2] / "promises" / "stored" / "8265a388"
@@ -118,7 +119,7 @@ def test_new_folder_holds_only_commands_that_the_oldest_supported_server_knows(h
 
 @pytest.mark.extra
 @pytest.mark.deadline(180)
-@pytest.mark.parametrize("writer", available())
+@pytest.mark.parametrize("writer", each_server())
 def test_new_folder_opens_with_the_same_data_on_every_server(home: Path, writer: Kind) -> None:
     with running(home, writer) as client:
         fill(home, client)

@@ -18,8 +18,8 @@ from echomq.wire.embedded import start_on_demand
 from echomq.wire.embedded.foreground import status
 from echomq.wire.embedded.start_on_demand import EmbeddedSource
 from support.embedded import call, is_gone, starts, stop
-from support.requirements import require_compiler
-from support.servers import Kind, available, find_binary, wait_until
+from support.requirements import each_server, require_compiler
+from support.servers import Kind, find_binary, wait_until
 
 REFUSALS = {
     "as a server without modules": "echo \"Bad directive: 'loadmodule'\" >&2; exit 1",
@@ -44,7 +44,7 @@ def picky(path: Path, refusal: str) -> Path:
     return path
 
 
-@pytest.mark.parametrize("kind", available())
+@pytest.mark.parametrize("kind", each_server())
 def test_the_embedded_server_has_the_module_and_the_app_uses_it(
     home: Path, kind: Kind, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -88,7 +88,7 @@ def test_server_that_rejects_the_module_restarts_without_it_and_warns(
     assert starts(home) == 2
 
 
-@pytest.mark.parametrize("kind", available())
+@pytest.mark.parametrize("kind", each_server())
 def test_invalid_module_file_does_not_prevent_startup(
     home: Path, tmp_path: Path, kind: Kind, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
