@@ -23,7 +23,7 @@ help:
 	@echo "make docs    build the manual as a site, in build/site"
 	@echo "make test    ruff, mypy, import-linter and every test that is not marked slow"
 	@echo "make test-slow [ONLY=tests/cli]   the tests that are marked slow"
-	@echo "make test-all   both, then basedpyright, another Python, other servers, the wheel and the site"
+	@echo "make test-all   both, then basedpyright, the wheel, the site, and repeats on other servers and the newest Python"
 	@echo "make test-windows   a short suite on a Python for Windows; needs Wine and micromamba"
 	@echo "make check   only the checks: ruff, mypy, basedpyright, import-linter"
 	@echo "make pins    renew pins.txt, the versions of the tools and libraries that make installs"
@@ -58,7 +58,8 @@ test-slow:
 	@sh .ci/test-slow $(ONLY)
 
 test-all: test test-slow
-	@PYTHON="$(PYTHON)" sh .ci/test-rest
+	@sh .ci/test-rest
+	@sh .ci/newcomer
 
 test-windows:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv test

@@ -12,21 +12,36 @@ permissions:
   contents: read
 
 jobs:
-  test-all:
+  test:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     container:
       # Debian 12 with make and a C compiler. Steps run as root here, which .ci/packages needs to install anything.
+      # .ci/newcomer gives up root for `make test`.
       image: python:3.11-bookworm
       # Tests kill processes and check that their children end. Without an init process, those would stay as zombies.
-      options: --init
+      # The tests that are marked `privileged` filter a socket's packets and create a PID namespace.
+      options: --init --privileged
     env:
       PYTHON: /usr/local/bin/python3
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - name: Replace the pins with the newest releases, in the weekly run
+      - name: Let git read the checkout, which belongs to another user
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Install micromamba, which fetches the newest Python and two of the servers
+        uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+          generate-run-shell: false
+      - name: Run each test once
+        if: github.event_name != 'schedule'
+        run: bash .ci/run
+      - name: Run all tests and their repeats with the newest release of every dependency, once a week
         if: github.event_name == 'schedule'
-        run: make pins && cat pins.txt
-      - run: bash .ci/run
+        run: |
+          sh .ci/packages
+          make pins
+          cat pins.txt
+          make test-all
