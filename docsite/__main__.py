@@ -17,7 +17,10 @@ BUILD = ROOT / "build"
 
 def main() -> None:
     for generator in (commands, options, variables):
-        generator.PAGE.write_text(generator.page(), encoding="utf-8")
+        page = generator.page()
+        # An unchanged page is left alone, because tests may be reading it.
+        if not generator.PAGE.exists() or generator.PAGE.read_text(encoding="utf-8") != page:
+            generator.PAGE.write_text(page, encoding="utf-8")
     pages.collect(BUILD / "site-pages")
     # Zensical wants its folders below its configuration, and mkdocstrings finds ruff on PATH to wrap signatures.
     config = shutil.copy(ROOT / "docsite" / "zensical.toml", BUILD)

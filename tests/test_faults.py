@@ -16,16 +16,9 @@ from support.faults.sweep import Sweep
 from support.requirements import require_linux
 from support.servers import Kind, find_binary
 
-IN_CI = (
-    "plain",
-    "delayed_and_awaited",
-    "ordered_lane",
-    "retry_dead",
-    "callback_across_no_result",
-    "on_failure_and_dead",
-    "chain_tail_across",
-)
-"""With the other tests of this file, these must stay within two processor minutes."""
+IN_CI = ("plain", "callback_across_no_result", "chain_tail_across")
+"""With the other tests of this file, these must stay within one processor minute."""
+BEFORE_A_RELEASE = ("delayed_and_awaited", "ordered_lane", "retry_dead", "on_failure_and_dead")
 
 EXPIRED = Accepted("expires", "claim", "no_reply", "died: expired", "", "")
 LOST_CLAIM = Injection(Command(1, "worker1", "claim", "a", 0), Fault.NO_REPLY)
@@ -43,7 +36,9 @@ def simulator():
 
 @pytest.mark.extra
 @pytest.mark.deadline(300)
-@pytest.mark.parametrize("scenario", IN_CI)
+@pytest.mark.parametrize(
+    "scenario", [*IN_CI, *(pytest.param(name, marks=pytest.mark.release) for name in BEFORE_A_RELEASE)]
+)
 def test_scenario_has_its_expected_outcome_with_every_fault(simulator, scenario):
     sweep = Sweep([simulator])
     sweep.run_scenario(Request(scenario))
