@@ -47,6 +47,7 @@ def test_jobs_stored_by_an_earlier_version_are_processed(program: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.deadline(120)
+@pytest.mark.usefixtures("server")  # a run on another server leaves out the tests that name none
 @pytest.mark.parametrize("destination", ["server", "cluster"])
 def test_jobs_stored_by_version_0_4_are_processed_after_echomq_copy(
     destination: str, request: pytest.FixtureRequest
