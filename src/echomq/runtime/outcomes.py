@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -89,6 +90,8 @@ class Waiting(Later):
 
     entry: str = ""
     at_ms: int | None = None
+    after: Sequence[str] = field(default=(), compare=False, repr=False)
+    """The run's last write to the memo, as the fields of a `LastWrite`."""
 
 
 @dataclass(frozen=True, slots=True)

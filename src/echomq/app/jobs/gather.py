@@ -1,7 +1,8 @@
 """`current_job().gather(...)`: sends a job's children, and suspends it until they have ended (protocol §15).
 
 The children's ids are recorded first, so if a run is interrupted while sending, the next run sends the remaining
-children. The children report to the job just as a flow's children do.
+children. The children report to the job just as a flow's children do. Whenever the job finds that it must wait on, it
+also sends again the children that the server has lost.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from echomq.app.client.send_options import Use
 from echomq.app.client.send_order import sections, with_ids
 from echomq.app.client.sender_events import announce_added, is_observed
 from echomq.app.errors import ResultError
+from echomq.app.inspect.queue_names import all_queues
 from echomq.app.jobs.flow_tree import CallOrFlow, Flow, has_ordered_flow, planned
 from echomq.app.jobs.gather_pairing import fingerprint, paired
 from echomq.app.jobs.job_function import Bound, call_text
@@ -29,7 +31,7 @@ from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import minter
 from echomq.identity.text import counted
 from echomq.protocol.call import Plan
-from echomq.protocol.composition import one, together
+from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import CHILD_FAILED, ID_TAKEN, ServerError, ServerFullError
 from echomq.protocol.keys import Subkey, keys
 from echomq.protocol.limits import MAX_GATHERED
@@ -45,7 +47,8 @@ _log: Final = logging.getLogger("echomq.worker")
 _RECHECK_MS: Final = 900_000
 """How often a job that waits in `gather` rechecks its children.
 
-This is needed because an older client records that a child has ended, but does not wake the job.
+This is needed because the server may lose a child, and because an older client records that a child has ended, but does
+not wake the job.
 """
 _SERVER_FULL_RETRY_MS: Final = 5_000
 _MAX_PART_JOBS: Final = 100
@@ -115,6 +118,7 @@ class Gather:
             if len(unsent) == count and calls_entry not in memo.entries:
                 yield from memo.write(calls_entry, self._calls_form.stored(self._fingerprints())[0])
             yield from self._send(unsent)
+            yield from memo.write(self._sent_entry, b"")
             if recorded is minted:
                 memo.suspend(entry, _RECHECK_MS)
         done = yield from self._read("processed", ids)
@@ -122,6 +126,7 @@ class Gather:
         ignored = yield from self._read("unsuccessful", unfinished)
         if unfinished := [child for child in unfinished if child not in ignored]:
             yield from self._die_if_child_is_dead(unfinished)
+            yield from self._send_lost(unfinished)
             memo.suspend(entry, _RECHECK_MS)
         return [self._result(child, done.get(child, b"")) for child in ids]
 
@@ -175,8 +180,8 @@ class Gather:
                 self._memo.die(why)  # the child's result was not stored, so a retry can't read it either
             self._memo.end(ResultError(why))
 
-    def _as_parent(self, children: Iterable[str]) -> flows.Node:
-        below = tuple(flows.Node(self._children[child].parent.queue, child, b"") for child in children)
+    def _as_parent(self, children: Iterable[str], queue: str | None = None) -> flows.Node:
+        below = tuple(flows.Node(queue or self._children[child].parent.queue, child, b"") for child in children)
         return flows.Node(self._memo.queue, self._memo.id, b"", below)
 
     def _unsent(self) -> Plan[list[str]]:
@@ -186,6 +191,20 @@ class Gather:
         again.
         """
         return flows.unsent_children(self._as_parent(self._children))
+
+    def _send_lost(self, children: list[str]) -> Plan[None]:
+        """Send again those of the children that neither exist nor have reported, as after a failover.
+
+        An earlier run may have sent a child to another queue than this run's call names, so all queues are searched.
+        """
+        memo, lost = self._memo, (yield from flows.unsent_children(self._as_parent(children)))
+        for queue in (yield from all_queues(*memo.mq.scope())) if lost else ():
+            in_no_queue = yield from or_refusal(flows.unsent_children(self._as_parent(lost, queue)))
+            lost = lost if isinstance(in_no_queue, ServerError) else in_no_queue
+        if lost:
+            missing = counted(len(lost), "child", "children")
+            _log.warning("job %s: the server has lost %s of %s; sending again", memo.id, missing, words(self._entry))
+            yield from self._send(lost)
 
     def _send(self, children: list[str]) -> Plan[None]:
         memo, backend = self._memo, self._memo.mq.backend
@@ -203,17 +222,16 @@ class Gather:
                 "job %s: postponing %s for %d ms: %s", memo.id, words(self._entry), _SERVER_FULL_RETRY_MS, error
             )
             memo.end(Later(_SERVER_FULL_RETRY_MS))
-        yield from memo.write(self._sent_entry, b"")
 
     def _send_section(self, children: list[str]) -> Plan[None]:
         memo = self._memo
         for queue, part in self._parts([child for child in children if not self._children[child].children]):
-            yield from memo.ask(self._sent_entry)
+            yield from memo.ask()
             memo.check_holds_job()
             yield from self._send_part(queue, part)
         roots = [child for child in children if self._children[child].children]
         for child in roots:
-            yield from memo.ask(self._sent_entry)
+            yield from memo.ask()
             memo.check_holds_job()
             yield from self._send_flow(child)
         yield from self._die_if_id_is_taken(roots)

@@ -9,6 +9,9 @@ Each reply from the server includes the run's *standing*: how long its lease las
 whether the job was cancelled. A step starts only if the standing is recent, so that a run stops once it has lost its
 lease.
 
+A server that falls back to an earlier state, as in a failover, may lose some of a run's records while the run goes on.
+So each call names the run's last write, and the run ends if that is gone. The memo therefore never has a gap.
+
 The methods that talk to the server are plans that are safe to repeat, and `Memo.run` and `Memo.arun` run them. The
 calls are built in `protocol/verbs/memo.py`, and the methods that users call are in `resumable.py`.
 """
@@ -302,7 +305,8 @@ class Memo:
         if before and (last := memo.timeout_entry(entry, before)) not in self.entries:
             self.check_room(last, entry)
             asked_at = time.monotonic()
-            self._note_standing((yield memo.signal_again(self.queue, self.id, self._token, entry, last)), asked_at)
+            again = memo.signal_again(self.queue, self.id, self._token, entry, last, state.last_write)
+            self._note_standing((yield again), asked_at)
             self.entries[last] = self.entries.pop(entry)
         if memo.timeout_entry(entry, before + 1) not in self.entries:
             self.wait(entry, limit_ms)
@@ -327,7 +331,7 @@ class Memo:
             )
         if at_ms is not None:
             delay_ms = max(0, at_ms - self.mq.backend.server_clock.now_ms())
-        self.end(Waiting(delay_ms, entry=entry, at_ms=at_ms))
+        self.end(Waiting(delay_ms, entry=entry, at_ms=at_ms, after=self._state.last_write))
 
     # Methods that encode and decode the values of entries
 
@@ -367,7 +371,7 @@ class Memo:
         state = self._state
         if state.token is None:
             token, state.asked_at = self._token, time.monotonic()
-            state.standing, entries = yield from memo.load(
+            state.standing, entries, state.last_write = yield from memo.load(
                 self.queue, self.id, token, self._claimed.payload, state.age_ms
             )
             self.entries.update(entries | self.entries)
@@ -379,7 +383,7 @@ class Memo:
         """Refresh the run's status (lease, cancel request, stopping worker) from the server, if `must_ask` says so."""
         if self.must_ask(entry):
             asked_at = time.monotonic()
-            self._note_standing((yield memo.check(self.queue, self.id, self._token)), asked_at)
+            self._note_standing((yield memo.check(self.queue, self.id, self._token, self._state.last_write)), asked_at)
 
     def write(self, entry: str, data: bytes, children: int = 0) -> Plan[bytes]:
         """Record an entry and return its stored value. If the entry already existed, return the earlier value."""
@@ -389,7 +393,7 @@ class Memo:
         own_bytes = state.own_bytes + _own_bytes(entry, data) - _own_bytes(entry, self.entries.get(entry, b""))
         took_ms = state.age_ms - state.running[entry] if entry in state.running else None
         try:
-            standing, was_there = yield memo.put(
+            recorded: memo.Recorded = yield memo.put(
                 self.queue,
                 self.id,
                 self._token,
@@ -398,14 +402,16 @@ class Memo:
                 max_bytes=max_bytes + own_bytes,
                 children=children,
                 took_ms=took_ms,
+                after=state.last_write,
             )
         except StateError:
             if state.death is None:
                 self.die(f"{words(entry)} takes the job's values over {max_bytes:,} bytes: keep large data elsewhere")
             return data  # the job is dead and cleaning up, so let it continue without recording
         state.own_bytes = own_bytes
-        self._note_standing(standing, asked_at)
-        if was_there and (first := (yield memo.get(self.queue, self.id, entry))) is not None:
+        state.note_write(entry, recorded)
+        self._note_standing(recorded.standing, asked_at)
+        if recorded.was_there and (first := (yield memo.get(self.queue, self.id, entry))) is not None:
             data = first
         self.entries[entry] = data
         return data

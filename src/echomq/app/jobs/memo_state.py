@@ -72,6 +72,10 @@ class MemoState:
         """The id of the task or thread in which `Memo.die` was called."""
         self.token: int | None = None
         """The token of the claim under which the memo was loaded. None until the memo is loaded."""
+        self.last_write = memo.NO_WRITE
+        """The run's latest write to the memo, in the server's order."""
+        self._last_position = 0
+        self._noting_write = threading.Lock()
         self.standing = memo.Standing(0, False, "")
         self.asked_at = 0.0
         """When the request that returned `standing` was sent, in monotonic seconds."""
@@ -112,6 +116,14 @@ class MemoState:
     def age_ms(self) -> int:
         """How long ago the run began."""
         return round((time.perf_counter() - self._began) * 1_000)
+
+    def note_write(self, entry: str, recorded: memo.Recorded) -> None:
+        """Make a write the run's last one, unless a concurrent write has reached the server after it."""
+        at_ms = str(recorded.at_ms) if entry.startswith("cursor:") else ""
+        with self._noting_write:
+            if recorded.position >= self._last_position:
+                self.last_write = memo.LastWrite(self.last_write.load, entry, at_ms)
+                self._last_position = recorded.position
 
     def step_so_far(self, entry: str) -> FailedStep:
         """Return a `FailedStep` with a step's name, start time and duration so far."""

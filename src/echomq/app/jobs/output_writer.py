@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -49,6 +50,7 @@ class OutputWriter:
         self.items: list[bytes] = []
         self._job = job
         self._mq, self._claimed = job.internal_mq, job.internal_claimed
+        self._began = time.monotonic()
         self._keep_ms = _KEEP_MS
         self._written = output.Written(stored=0, was_pushed=False)
         self._connector: AsyncConnector | None = None
@@ -110,6 +112,8 @@ class OutputWriter:
             keep_ms=self._keep_ms,
             database=self._mq.backend.connections.server.database,
             run_has_ended=self._run_has_ended,
+            worker=self._job.worker or "",
+            age_ms=round((time.monotonic() - self._began) * 1_000),
         )
 
     def _send(self, put: Call[output.Written]) -> asyncio.Future[output.Written]:

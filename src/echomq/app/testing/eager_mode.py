@@ -114,13 +114,13 @@ class EagerJob:
         run_status: Reply = [MAX_SPAN_MS, 0, b""]
         if call.verb == "memo load":
             fields: Reply = [(FIELD_PREFIX + entry).encode() for entry in self.memo]
-            return [run_status, fields, [b"%d %b" % time_and_value for time_and_value in self.memo.values()]]
+            return [run_status, b"", fields, [b"%d %b" % time_and_value for time_and_value in self.memo.values()]]
         if call.verb == "memo put":
             entry, value, max_bytes = cast("tuple[str, bytes, int]", call.args[2:5])
             if len(value) + sum(len(stored) for other, (_, stored) in self.memo.items() if other != entry) > max_bytes:
                 raise StateError("memo is full", reply="EMQSTATE memo is full")
             self.record(entry, value)
-            return [run_status, 0]
+            return [run_status, 0, 0, 0]
         return run_status
 
     def claimed(self) -> Claimed:

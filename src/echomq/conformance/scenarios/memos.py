@@ -20,9 +20,7 @@ def _load(scene: ScenarioQueue, job: Claimed) -> dict[str, bytes]:
     return scene.run(memo.load(scene.queue, job.id, job.attempts, job.payload))[1]
 
 
-def _put(
-    scene: ScenarioQueue, job: Claimed, entry: str, value: bytes, children: int = 0
-) -> Call[tuple[memo.Standing, bool]]:
+def _put(scene: ScenarioQueue, job: Claimed, entry: str, value: bytes, children: int = 0) -> Call[memo.Recorded]:
     return memo.put(scene.queue, job.id, job.attempts, entry, value, max_bytes=_MAX_MEMO_BYTES, children=children)
 
 

@@ -47,6 +47,31 @@ class Standing(NamedTuple):
     """The reason of the job's cancel request, or empty if there is none."""
 
 
+class LastWrite(NamedTuple):
+    """A run's latest write to its memo. A call that names it is refused if the server has lost it, as in a failover.
+
+    `load` identifies the run's load of the memo, and is empty for no check. `entry` is the last entry that the run has
+    written since, if any. For a cursor, `at_ms` is the time of that write.
+    """
+
+    load: str = ""
+    entry: str = ""
+    at_ms: str = ""
+
+
+NO_WRITE: Final = LastWrite()
+
+
+class Recorded(NamedTuple):
+    """The result of `put`. Of two writes, the one with the higher `position` came later."""
+
+    standing: Standing
+    was_there: bool
+    """Whether the entry existed, and has kept its value."""
+    position: int
+    at_ms: int
+
+
 def _standing(reply: Reply) -> Standing:
     left_ms, stopping, reason = as_list(reply)
     return Standing(as_int(left_ms), stopping == 1, text_of(reason))
@@ -80,28 +105,30 @@ def digest_of(payload: bytes) -> str:
 
 def load(
     queue: str, job_id: str, token: int, payload: bytes, age_ms: int = 0
-) -> Plan[tuple[Standing, dict[str, bytes]]]:
+) -> Plan[tuple[Standing, dict[str, bytes], LastWrite]]:
     """Load a job's memo at the start of a run, and end the job's wait, if any.
 
-    Return the run's status and the memo's values by entry name. A signal that timed out has an empty value. `age_ms` is
-    how long ago the run began.
+    Return the run's status, the memo's values by entry name, and this load as the run's last write. A signal that timed
+    out has an empty value. `age_ms` is how long ago the run began.
     """
     row = keys(queue).job(check_job(job_id))
-    standing, *whole = yield Call(
+    standing, load_id, *whole = yield Call(
         "memo load", (row,), (job_id, token, digest_of(payload), age_ms), as_list, _LOAD, subject=job_id
     )
     stored = dict(zip(as_texts(whole[0]), whole[1], strict=True)) if whole else (yield from _read(row, FIELD_PREFIX))
-    return _standing(standing), {field.removeprefix(FIELD_PREFIX): _value(value) for field, value in stored.items()}
+    entries = {field.removeprefix(FIELD_PREFIX): _value(value) for field, value in stored.items()}
+    return _standing(standing), entries, LastWrite(text_of(load_id))
 
 
-def check(queue: str, job_id: str, token: int) -> Call[Standing]:
+def check(queue: str, job_id: str, token: int, after: LastWrite = NO_WRITE) -> Call[Standing]:
     """Read a run's remaining lease time, whether its worker is stopping, and any cancel request."""
-    return Call("memo check", (keys(queue).job(check_job(job_id)),), (job_id, token), _standing, _CHECK, subject=job_id)
+    row = keys(queue).job(check_job(job_id))
+    return Call("memo check", (row,), (job_id, token, *after), _standing, _CHECK, subject=job_id)
 
 
-def _decode_put_reply(reply: Reply) -> tuple[Standing, bool]:
-    standing, was_there = as_list(reply)
-    return _standing(standing), was_there == 1
+def _recorded(reply: Reply) -> Recorded:
+    standing, was_there, position, at_ms = as_list(reply)
+    return Recorded(_standing(standing), was_there == 1, as_int(position), as_int(at_ms))
 
 
 def put(
@@ -114,13 +141,11 @@ def put(
     max_bytes: int,
     children: int = 0,
     took_ms: int | None = None,
-) -> Call[tuple[Standing, bool]]:
-    """Record an entry, and return whether an existing value was kept instead.
-
-    Raises `StateError` if the memo is full.
-    """
-    args = (job_id, token, entry, value, max_bytes, children, "" if took_ms is None else took_ms)
-    return Call("memo put", (keys(queue).job(check_job(job_id)),), args, _decode_put_reply, _PUT, subject=job_id)
+    after: LastWrite = NO_WRITE,
+) -> Call[Recorded]:
+    """Record an entry, unless it exists and is not a cursor. Raises `StateError` if the memo is full."""
+    args = (job_id, token, entry, value, max_bytes, children, "" if took_ms is None else took_ms, *after)
+    return Call("memo put", (keys(queue).job(check_job(job_id)),), args, _recorded, _PUT, subject=job_id)
 
 
 def get(queue: str, job_id: str, entry: str) -> Call[bytes | None]:
@@ -134,11 +159,21 @@ def get(queue: str, job_id: str, entry: str) -> Call[bytes | None]:
 
 
 def suspend(
-    queue: str, job_id: str, token: int, entry: str, *, at_ms: int | None = None, delay_ms: int | None = None
+    queue: str,
+    job_id: str,
+    token: int,
+    entry: str,
+    *,
+    at_ms: int | None = None,
+    delay_ms: int | None = None,
+    after: Sequence[str] = NO_WRITE,
 ) -> Call[RetryReply | None]:
-    """Like `jobs.delay`, but also record that the job is waiting for the memo entry `entry`."""
+    """Like `jobs.delay`, but also record that the job is waiting for the memo entry `entry`.
+
+    `after` has the fields of a `LastWrite`. If the server has lost that write, the job is due at once instead.
+    """
     delay = jobs.delay(queue, job_id, token, at_ms=at_ms, delay_ms=delay_ms)
-    return replace(delay, verb="suspend", script=_SUSPEND, args=(*delay.args, entry))
+    return replace(delay, verb="suspend", script=_SUSPEND, args=(*delay.args, entry, *after))
 
 
 def signal(queue: str, job_id: str, name: str, value: bytes, *, max_bytes: int) -> Call[bool]:
@@ -155,13 +190,15 @@ def timeout_entry(entry: str, number: int) -> str:
     return f"timeout:{entry.partition(':')[2]}:{number}"
 
 
-def signal_again(queue: str, job_id: str, token: int, entry: str, timeout: str) -> Call[Standing]:
+def signal_again(
+    queue: str, job_id: str, token: int, entry: str, timeout: str, after: LastWrite = NO_WRITE
+) -> Call[Standing]:
     """Let a job wait again for a signal that has timed out.
 
     The timeout is recorded in the signal's memo `entry`, which makes the server refuse the signal. This moves it to the
     separate entry `timeout`.
     """
-    row, args = keys(queue).job(check_job(job_id)), (job_id, token, entry, timeout)
+    row, args = keys(queue).job(check_job(job_id)), (job_id, token, entry, timeout, *after)
     return Call("signal again", (row,), args, _standing, _SIGNAL_AGAIN, subject=job_id)
 
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+
+from msgspec.structs import replace
 
 from echomq.protocol.call import Arg, Call, Reply
 from echomq.protocol.errors import InvalidInputError
@@ -52,6 +54,8 @@ class KeptLeases:
 
     lost: tuple[str, ...]
     cancelled: dict[str, str]
+    internal_forgotten: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    """After `as_worker`, those of `lost` whose claims the server has lost, so that another run may have their token."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,8 +68,9 @@ class LiveWorker:
 
 
 def _kept_leases(reply: Reply) -> KeptLeases:
-    lost, pairs = as_list(reply)
-    return KeptLeases(as_texts(lost), {as_text(job_id): text_of(reason) for job_id, reason in as_pairs(pairs)})
+    lost, pairs, *forgotten = as_list(reply)
+    cancelled = {as_text(job_id): text_of(reason) for job_id, reason in as_pairs(pairs)}
+    return KeptLeases(as_texts(lost), cancelled, *map(as_texts, forgotten))
 
 
 def keep_leases(
@@ -82,6 +87,12 @@ def keep_leases(
     if len(args) == 3:
         raise InvalidInputError("keep_leases needs at least one job")
     return fitted(Call("keep", (k.active,), tuple(args), _kept_leases, _RENEW_LEASES, subject=queue))
+
+
+def as_worker(renewal: Call[KeptLeases], worker: str) -> Call[KeptLeases]:
+    """Make a `keep_leases` call without `field` also lose the jobs that another worker runs under the same token."""
+    base, lease_ms, _, *jobs = renewal.args
+    return replace(renewal, args=(base, lease_ms, f"by {worker}", *jobs))
 
 
 def _heartbeat(queue: str, name: str, info: bytes, forget_ms: int) -> Call[int]:

@@ -184,7 +184,11 @@ class Settler:
         limit, self._handed_back_waiting = limit + self._handed_back_waiting, 0
         taken, self.waiting = self.waiting[:limit], self.waiting[limit:]
         # Completions without a callback share one call. Inlined because this is the hot path.
-        done = [active for active in taken if type(active.outcome) is Done and active.outcome.then is None]
+        done = [
+            active
+            for active in taken
+            if type(active.outcome) is Done and active.outcome.then is None and not active.forgotten
+        ]
         others: list[ActiveJob] = []
         if len(done) < len(taken):
             shared = set(done)
@@ -200,7 +204,9 @@ class Settler:
                 calls += [self._completion(done)] if done else []
         single: list[ActiveJob] = []
         for active in others:
-            if (call := self._try_build(active, self._call)) is not None:
+            if active.forgotten:
+                self._drop_forgotten(active)
+            elif (call := self._try_build(active, self._call)) is not None:
                 calls.append(call)
                 single.append(active)
         self.settling += len(done) + len(single)
@@ -236,6 +242,15 @@ class Settler:
             job_id,
             self._queue,
             one_line(error),
+        )
+        self._active.discard(active)
+
+    def _drop_forgotten(self, active: ActiveJob) -> None:
+        self.counts.refused += 1
+        log.warning(
+            "job %s in queue %s: the server lost its claim, as in a failover, so this run's outcome was dropped",
+            active.job.id,
+            self._queue,
         )
         self._active.discard(active)
 
@@ -343,8 +358,8 @@ class Settler:
         job, refund = active.job, not active.has_started
         held, in_order = (self._queue, job.id, job.attempts), is_ordered(job)
         match outcome:
-            case Waiting(delay, _, entry, at_ms):
-                return memo.suspend(*held, entry, at_ms=at_ms, delay_ms=delay if at_ms is None else None)
+            case Waiting(delay, _, entry, at_ms, after):
+                return memo.suspend(*held, entry, at_ms=at_ms, delay_ms=delay if at_ms is None else None, after=after)
             case OutsideHours(hours=hours, at_ms=at_ms):
                 put_off = jobs.put_off(*held, at_ms=at_ms, in_order=in_order, hours=hours)
             case Declined(delay, _, name, digest, spacing_ms):

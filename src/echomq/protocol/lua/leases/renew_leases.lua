@@ -4,25 +4,29 @@
 -- Workers use this. extend.lua and extend_many.lua only move the deadlines.
 -- KEYS[1] -> active
 -- ARGV[1] -> base   ARGV[2] -> lease ms
--- ARGV[3] -> field, to also set the row's `lock` field if the server supports hash-field TTL; or ''
+-- ARGV[3] -> field, to also set the row's `lock` field if the server supports hash-field TTL; or `by ` and
+--   the worker's name, to also lose the jobs that another worker runs under the same token; or ''
 -- then id, token per job
--- returns {ids that were not extended: stale, not active or gone}, {id, reason of each job with a cancel request};
---   ERR lease, ERR arity, before the first write
+-- returns {ids that were not extended: stale, not active or gone}, {id, reason of each job with a cancel request},
+--   and with a worker's name {those of the first ids whose claims the server has lost}; ERR lease, ERR arity, before the first write
 -- @include lease
 -- @include check_shape
 -- @include read_row
+-- @include same_token
 local wrong = check_list_shape('keep', 3, 2)
 if wrong then return wrong end
 local deadline, refused = lease_until('keep', ARGV[2])
 if not deadline then return refused end
 -- Servers accept no field expiry beyond 2^46 ms.
 local two_leases = string.format('%.0f', math.min(2 * (deadline - now), 70368744177664))
-local lost, cancelled = {}, {}
+local lost, cancelled, forgotten, worker = {}, {}, {}, string.match(ARGV[3], '^by (.*)')
 for i = 4, #ARGV, 2 do
   local id, token = ARGV[i], ARGV[i + 1]
-  local row = read_row(id, 'attempts', 'cancel')
+  local row = read_row(id, 'attempts', 'cancel', 'started')
   if not row then redis.call('ZREM', KEYS[1], id) end
-  if row and row[1] == token and redis.call('ZSCORE', KEYS[1], id) then
+  if worker and row and (runs_elsewhere(row[3], token, worker) or (tonumber(row[1] or nil) or 0) < tonumber(token)) then
+    lost[#lost + 1], forgotten[#forgotten + 1] = id, id
+  elseif row and row[1] == token and redis.call('ZSCORE', KEYS[1], id) then
     redis.call('ZADD', KEYS[1], 'XX', deadline, id)
     redis.call('SET', row_of(id) .. ':lock', token, 'PX', two_leases)
     if ARGV[3] == 'field' then
@@ -39,4 +43,4 @@ for i = 4, #ARGV, 2 do
     lost[#lost + 1] = id
   end
 end
-return { lost, cancelled }
+return { lost, cancelled, worker and forgotten }

@@ -2,8 +2,8 @@
 -- memo check: before a step, report how long the run's lease has left, whether its worker is stopping, and whether its
 -- job was cancelled (protocol §15). These three values are called the run's standing: see run_standing.lua.
 -- KEYS[1] -> row
--- ARGV[1] -> id   ARGV[2] -> token
--- returns the run's standing; EMQSTALE job gone, EMQSTALE step token mismatch
+-- ARGV[1] -> id   ARGV[2] -> token   ARGV[3..5] -> the run's last write: see last_write.lua
+-- returns the run's standing; EMQSTALE job gone, EMQSTALE step token mismatch, EMQSTALE step write lost
 -- @include run_standing
-local _, reply = run_standing(ARGV[1], ARGV[2])
+local _, reply = run_standing(ARGV[1], ARGV[2], 3)
 return reply

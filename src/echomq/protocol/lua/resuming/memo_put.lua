@@ -5,19 +5,29 @@
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> entry   ARGV[4] -> value   ARGV[5] -> maximum total bytes of values
 -- ARGV[6] -> for a gather, the number of its children; else 0   ARGV[7] -> for a step, the ms that it took; else ''
--- returns {the run's standing, 1 if the entry was there before}; EMQSTALE job gone, EMQSTALE step token mismatch;
---   EMQSTATE memo is full
+-- ARGV[8..10] -> the run's last write: see last_write.lua
+-- returns {the run's standing, 1 if the entry was there before, the write's position, the time}; EMQSTALE job gone,
+--   EMQSTALE step token mismatch, EMQSTALE step write lost; EMQSTATE memo is full. The position is the number of fields
+--   in the row after the write, from which a run with concurrent steps tells which of its writes was the last
 -- @include run_standing
 -- @include memo
 -- @include note_reached
-local id, entry = ARGV[1], ARGV[3]
-local row, standing = run_standing(id, ARGV[2], 'stalled', 'waits')
+local id, entry, field = ARGV[1], ARGV[3], 'm:' .. ARGV[3]
+local row, standing = run_standing(id, ARGV[2], 8, 'stalled', 'waits', 'memo_size', field)
 if not row then return standing end
-local kind, stalled = string.match(entry, '^%l+'), tonumber(row[4] or nil)
-if kind ~= 'cursor' and redis.call('HEXISTS', KEYS[1], 'm:' .. entry) == 1 then return { standing, 1 } end
-local advances = stalled and string.sub(redis.call('HGET', KEYS[1], 'm:' .. entry) or '', #STAMP) ~= ' ' .. ARGV[4]
-if not put_entry(id, entry, ARGV[4], ARGV[5], ARGV[7]) then return redis.error_reply('EMQSTATE memo is full') end
-if kind ~= 'sent' and not row[5] then note_reached(id, entry) end
+local kind, stalled, before = string.match(entry, '^%l+'), tonumber(row[6] or nil), row[9]
+local count = redis.call('HLEN', KEYS[1])
+if before and kind ~= 'cursor' then
+  local count_then = string.match(before, '^%d+%-%d+%-(%d+)')
+  return { standing, 1, count_then and count_then + 1 or count, now }
+end
+local advances = stalled and string.sub(before or '', #STAMP) ~= ' ' .. ARGV[4]
+local stamp = ARGV[7] == '' and STAMP or string.format('%.0f-%s-%.0f ', now, ARGV[7], count)
+local other_bytes = (tonumber(row[8] or nil) or 0) - math.max(#(before or '') - #STAMP, 0)
+if not put_entry(id, entry, ARGV[4], stamp, other_bytes, ARGV[5]) then
+  return redis.error_reply('EMQSTATE memo is full')
+end
+if kind ~= 'sent' and not row[7] then note_reached(id, entry) end
 if ARGV[6] ~= '0' then
   redis.call('SET', KEYS[1] .. ':dependencies', ARGV[6])
   redis.call('HSETNX', KEYS[1], 'child_news', '0')
@@ -25,4 +35,4 @@ end
 -- The job has stalled before, but has now made progress. Lower its stall counts so that those stalls do not make it
 -- dead, but keep `stalled` high enough that a job that was being run in isolation stays isolated.
 if advances then redis.call('HSET', KEYS[1], 'stalled', math.min(stalled, 2), 'stalled_alone', '0') end
-return { standing, 0 }
+return { standing, 0, before and count or count + 1, now }

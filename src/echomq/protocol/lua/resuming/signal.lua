@@ -8,13 +8,15 @@
 -- @include memo
 -- @include end_wait
 local id, entry, most_names = ARGV[1], ARGV[2], tonumber(ARGV[5])
-local row = read_row(id, 'waits')
+local row = read_row(id, 'waits', 'memo_size')
 if not row or redis.call('HEXISTS', KEYS[1], 'm:' .. entry) == 1 then return 0 end
 local names = 0
 for _, field in ipairs(redis.call('HLEN', KEYS[1]) >= most_names and memo_fields(id) or {}) do
   if string.sub(field, 1, 7) ~= 'm:sent:' then names = names + 1 end
 end
 local has_room = names < most_names or row[1] == entry
-if not (has_room and put_entry(id, entry, ARGV[3], ARGV[4])) then return redis.error_reply('EMQSTATE memo is full') end
+if not (has_room and put_entry(id, entry, ARGV[3], STAMP, tonumber(row[2] or nil) or 0, ARGV[4])) then
+  return redis.error_reply('EMQSTATE memo is full')
+end
 if row[1] == entry then end_wait(id) end
 return 1

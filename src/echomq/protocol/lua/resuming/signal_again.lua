@@ -4,12 +4,13 @@
 -- entry. Safe to repeat.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> the signal's entry   ARGV[4] -> the entry for the timeout
--- returns the run's standing; EMQSTALE job gone, EMQSTALE step token mismatch
+-- ARGV[5..7] -> the run's last write: see last_write.lua
+-- returns the run's standing; EMQSTALE job gone, EMQSTALE step token mismatch, EMQSTALE step write lost
 -- @include run_standing
 local signal, timeout = 'm:' .. ARGV[3], 'm:' .. ARGV[4]
-local row, standing = run_standing(ARGV[1], ARGV[2], signal, timeout)
-if row and not row[5] and string.match(row[4] or '', '^%d+ $') then
-  redis.call('HSET', KEYS[1], timeout, row[4])
+local row, standing = run_standing(ARGV[1], ARGV[2], 5, signal, timeout)
+if row and not row[7] and string.match(row[6] or '', '^%d+ $') then
+  redis.call('HSET', KEYS[1], timeout, row[6])
   redis.call('HDEL', KEYS[1], signal)
 end
 return standing

@@ -23,11 +23,10 @@ local function close_wait(id, entry)
 end
 
 -- Write a memo entry and return true, unless the total size of the memo's values would then exceed `most` bytes.
-local function put_entry(id, entry, value, most, took)
-  local row, field = row_of(id), 'm:' .. entry
-  local size = (tonumber(redis.call('HGET', row, 'memo_size') or nil) or 0) + #value - value_size(id, field)
+-- `other_bytes` is the size of the other entries' values.
+local function put_entry(id, entry, value, stamp, other_bytes, most)
+  local size = other_bytes + #value
   if #value > 0 and size > tonumber(most) then return false end
-  local stamp = (took or '') == '' and STAMP or string.format('%.0f-%s-%.0f ', now, took, redis.call('HLEN', row))
-  redis.call('HSET', row, field, stamp .. value, 'memo_size', string.format('%.0f', size))
+  redis.call('HSET', row_of(id), 'm:' .. entry, stamp .. value, 'memo_size', string.format('%.0f', size))
   return true
 end

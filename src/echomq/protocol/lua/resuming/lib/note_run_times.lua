@@ -1,6 +1,6 @@
 -- Append events to the row's `runs`, the timeline of when a resumable job was due, began a run, and began a wait
 -- (protocol §15). Takes a letter and a time for each event. An event is skipped if it has no time, or is earlier than
--- the last recorded event.
+-- the last recorded event. Returns the field's new value, if there is one.
 -- @include read_row
 local function base36(number)
   local digit = number % 36
@@ -18,5 +18,8 @@ local function note_run_times(id, ...)
   end
   -- Keep only the latest events, because a job may run any number of times.
   text = string.match(string.sub(text, -math.min(16 * redis.call('HLEN', row), 2048)), '%u.*')
-  if text then redis.call('HSET', row, 'runs', string.format('%.0f ', last) .. text) end
+  if not text then return end
+  local runs = string.format('%.0f ', last) .. text
+  redis.call('HSET', row, 'runs', runs)
+  return runs
 end
