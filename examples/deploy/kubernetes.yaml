@@ -27,7 +27,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 20
             failureThreshold: 60
-          # Only 3 and 4 mean that this worker hangs. A restart doesn't help when the server is away or full.
+          # Only 3 and 4 mean that this worker hangs. A restart doesn't help when the server is away or refuses writes.
           livenessProbe:
             exec:
               command: ["sh", "-c", "echomq health --here; case $? in 3|4) exit 1;; esac"]

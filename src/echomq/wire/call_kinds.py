@@ -18,6 +18,9 @@ A node that is cut off or removed from the cluster receives no published message
 a node answers it with CLUSTERDOWN.
 """
 
+WRITE_CHECK: Final = "write check"
+"""The verb of a call that asks whether the server accepts writes. Its refusal is the answer, so it is not retried."""
+
 IDLE_S: Final = 5.0
 """After this many idle seconds, ping before the next call, because a proxy may have silently dropped the connection."""
 
@@ -51,8 +54,8 @@ _READS: Final = frozenset(
 
 
 def is_housekeeping(call: Call[object]) -> bool:
-    """Return whether this is a connector's internal call (keepalive or node lease), which should not delay users."""
-    return call is KEEPALIVE or (bool(call.keys) and call.keys[0].startswith(NODE_PREFIX))
+    """Return whether this is a keepalive, a node lease or a write check. Users should not wait for its retries."""
+    return call is KEEPALIVE or call.verb == WRITE_CHECK or (bool(call.keys) and call.keys[0].startswith(NODE_PREFIX))
 
 
 def writes(call: Call[object]) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
     from echomq.app.inspect.health import QueueProblem
     from echomq.app.inspect.overview import QueueOverview
     from echomq.cli.local_health import LocalWorker
+    from echomq.wire import Connector
 
 HEALTHY: Final = 0
 BROKEN: Final = 1
@@ -73,7 +75,8 @@ def health(
     \b
     Exit codes:
       0  healthy
-      1  the server cannot be reached, or a queue cannot be read
+      1  the server cannot be reached or refuses all writes, as with a
+         full disk, or a queue cannot be read
       2  invalid arguments or no such queue
       3  jobs are waiting and no live worker serves their queue, or
          timed-out threads hold every slot of its workers
@@ -99,13 +102,15 @@ def health(
     live_ms, late_ms = round(silence * 1_000), round(late * 1_000)
     with connected(url, fence, wire) as conn:
         names = known_queues(conn, queues or [])
+        refused = _refused_writes(conn, names)
         if here:
-            raise typer.Exit(_report_workers(local_workers(conn, names, live_ms=live_ms, late_ms=late_ms), json=json))
+            workers = local_workers(conn, names, live_ms=live_ms, late_ms=late_ms)
+            raise typer.Exit(_report_workers(workers, next(iter(refused.values()), None), json=json))
         found, broken = conn.run(overviews(names, live_ms=live_ms))
         full_and_unused = not (found or broken) and conn.run(server_memory.any_is_full())
-    verdicts = [_verdict(overview, late_ms) for overview in found]
+    verdicts = [_verdict(overview, late_ms, refused.get(overview.queue)) for overview in found]
     verdicts += [Verdict(name, BROKEN, f"cannot be read: {why}") for name, why in broken]
-    code = _worst(verdicts, FULL if full_and_unused else HEALTHY)
+    code = BROKEN if refused else _worst(verdicts, FULL if full_and_unused else HEALTHY)
     if json:
         failing = {
             overview.queue: queue_rows.failing_json(overview) | {"dead_warning": overview.dead_warning}
@@ -116,12 +121,14 @@ def health(
                 "healthy": code == HEALTHY,
                 "exit_code": code,
                 "server_full": full_and_unused or any(overview.server_full for overview in found),
+                "writes_refused": next(iter(refused.values()), None),
                 "lanes_estimated": any(overview.estimated for overview in found),
                 "queues": [verdict.as_json("queue") | failing.get(verdict.name, {}) for verdict in verdicts],
             }
         )
     elif not verdicts:
-        output.line(f"UNHEALTHY: {SERVER_FULL}" if full_and_unused else "healthy: there are no queues on this server")
+        problem = next(iter(refused.values()), SERVER_FULL if full_and_unused else None)
+        output.line(f"UNHEALTHY: {problem}" if problem else "healthy: there are no queues on this server")
     else:
         for verdict in verdicts:
             output.line(verdict.line)
@@ -148,23 +155,41 @@ def _worst(verdicts: list[Verdict], otherwise: int) -> int:
     return min((verdict.code for verdict in verdicts if verdict.code != HEALTHY), default=otherwise)
 
 
-def _report_workers(workers: list[LocalWorker], *, json: bool) -> int:
-    """Print the health of this machine's workers, and return the exit code."""
+def _refused_writes(conn: Connector, queues: Sequence[str]) -> dict[str, str]:
+    """Return a sentence for each queue whose server refuses all writes. Without queues, ask about the shared keys."""
+    from echomq.app.inspect.refused_writes import refusals
+    from echomq.protocol.keys import VERSION, keys
+
+    prefixes = {keys(queue).base: queue for queue in queues} or {VERSION: ""}
+    replies = conn.run(refusals(list(prefixes)))
+    return {prefixes[prefix]: f"the server refuses writes: {reply}" for prefix, reply in replies.items()}
+
+
+def _report_workers(workers: list[LocalWorker], refused: str | None, *, json: bool) -> int:
+    """Print the health of this machine's workers, and return the exit code.
+
+    While writes are `refused`, a worker can neither send heartbeats nor claim jobs, so it is not blamed.
+    """
     from echomq.cli import output
 
     host = socket.gethostname()
-    verdicts = [Verdict(worker.info.name, *_worker_verdict(worker)) for worker in workers]
-    code = _worst(verdicts, HEALTHY if workers else UNSERVED)
+    verdicts = [Verdict(worker.info.name, *_worker_verdict(worker, refused)) for worker in workers]
+    absent = Verdict(host, BROKEN, refused) if refused else Verdict(host, UNSERVED, "no live worker on this machine")
+    code = _worst(verdicts or [absent], HEALTHY)
     if json:
         rows = [verdict.as_json("name") for verdict in verdicts]
-        output.document({"healthy": code == HEALTHY, "exit_code": code, "host": host, "workers": rows})
+        output.document(
+            {"healthy": code == HEALTHY, "exit_code": code, "host": host, "writes_refused": refused, "workers": rows}
+        )
     else:
-        for verdict in verdicts or [Verdict(host, UNSERVED, "no live worker on this machine")]:
+        for verdict in verdicts or [absent]:
             output.line(verdict.line)
     return code
 
 
-def _worker_verdict(worker: LocalWorker) -> tuple[int, str]:
+def _worker_verdict(worker: LocalWorker, refused: str | None) -> tuple[int, str]:
+    if refused:
+        return BROKEN, refused
     if not worker.alive:
         return (
             UNSERVED,
@@ -179,12 +204,14 @@ def _worker_verdict(worker: LocalWorker) -> tuple[int, str]:
     return HEALTHY, counted(worker.info.in_hand or 0, "active job")
 
 
-def _verdict(overview: QueueOverview, late_ms: int) -> Verdict:
+def _verdict(overview: QueueOverview, late_ms: int, refused: str | None) -> Verdict:
     from echomq.app.inspect.health import QueueProblem, problems
     from echomq.app.inspect.why import SERVER_FULL
     from echomq.cli.queue_rows import failing_note
     from echomq.protocol.views.queue_view import copy_warning
 
+    if refused:
+        return Verdict(overview.queue, BROKEN, refused)
     found = problems(overview, late_ms=late_ms)
     notes = (
         _how_served(overview, found[0] if found else None),

@@ -1,0 +1,101 @@
+"""`echomq health` fails while the server refuses all writes, and blames no worker for that."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+
+import pytest
+
+from echomq.protocol.verbs import workers
+from echomq.wire import connect
+from support.servers import wait_until
+
+
+@pytest.fixture
+def cli_server(start_server):
+    return start_server()
+
+
+def lose_replicas(raw, folder):
+    raw.execute("CONFIG", "SET", "min-replicas-to-write", 1)
+    return "NOREPLICAS"
+
+
+def fail_to_save(raw, folder):
+    (folder / "dump.rdb").mkdir()
+    raw.execute("CONFIG", "SET", "save", "3600 1")
+    raw.execute("BGSAVE")
+    wait_until(lambda: b"rdb_last_bgsave_status:err" in raw.execute("INFO", "persistence"))
+    return "MISCONF"
+
+
+def add_silent_worker(shop):
+    about = {"host": socket.gethostname(), "pid": os.getpid(), "in_hand": 0, "started_ms": 1}
+    shop.run(workers.beat(shop.queue, "waiting", json.dumps(about)))
+    shop.raw.execute("ZADD", shop.keys.workers, shop.raw.now_ms() - 60_000, "waiting")
+
+
+@pytest.mark.parametrize("refuse", [lose_replicas, fail_to_save])
+def test_health_exits_with_1_and_gives_the_servers_reply(run_cli, shop, cli_server, refuse):
+    add_silent_worker(shop)
+    assert (run_cli("health").code, run_cli("health", "--here").code) == (0, 3)
+    reply = refuse(shop.raw, cli_server.folder)
+    for options in ([], [shop.queue], ["--here"]):
+        result = run_cli("health", *options)
+        assert (result.code, reply in result.out) == (1, True)
+        document = run_cli("health", *options, "--json").json
+        assert (document["healthy"], document["exit_code"], reply in document["writes_refused"]) == (False, 1, True)
+
+
+@pytest.mark.parametrize("options", [[], ["--here"]])
+def test_server_without_queues_is_checked_too(run_cli, shop, cli_server, options):
+    reply = lose_replicas(shop.raw, cli_server.folder)
+    result = run_cli("health", *options)
+    assert (result.code, reply in result.out) == (1, True)
+
+
+def test_check_changes_no_data(run_cli, shop):
+    def changes():
+        return shop.raw.execute("INFO", "persistence").partition(b"rdb_changes_since_last_save")[2].split()[0]
+
+    add_silent_worker(shop)
+    before = changes()
+    assert (run_cli("health", shop.queue).code, changes()) == (0, before)
+
+
+def test_full_server_still_exits_with_5(run_cli, shop):
+    add_silent_worker(shop)
+    shop.raw.execute("CONFIG", "SET", "maxmemory", 1)
+    assert (run_cli("health").code, run_cli("health", "--here").code) == (5, 3)
+
+
+def test_user_who_may_only_read_gets_the_verdict_on_the_queues(run_cli, shop, cli_server):
+    add_silent_worker(shop)
+    shop.raw.execute("ACL", "SETUSER", "reader", "on", ">pw", "~*", "&*", "+@all", "-@write")
+    url = f"unix://reader:pw@{cli_server.socket_path}"
+    assert run_cli("health", "--url", url).code == 0
+    lose_replicas(shop.raw, cli_server.folder)
+    assert run_cli("health", "--url", url).code == 0
+
+
+def test_replica_gets_the_verdict_on_the_queues(run_cli, shop):
+    add_silent_worker(shop)
+    shop.raw.execute("REPLICAOF", "127.0.0.1", 0)
+    assert (run_cli("health").code, run_cli("health", "--here").code) == (0, 3)
+
+
+@pytest.mark.slow
+def test_on_a_cluster_only_the_queues_of_the_refusing_primary_fail(run_cli, cluster):
+    refusing, accepting = (cluster.queue_on(node) for node in cluster.primaries[:2])
+    with connect(cluster.url) as conn:
+        for queue in (refusing, accepting):
+            conn.run(workers.beat(queue, "worker", "{}"))
+    node = cluster.primary_of(refusing)
+    node.execute("CONFIG", "SET", "min-replicas-to-write", 9)
+    try:
+        document = run_cli("health", "--url", cluster.url, "--json").json
+    finally:
+        node.execute("CONFIG", "SET", "min-replicas-to-write", 0)
+    assert {row["queue"]: row["code"] for row in document["queues"]} == {refusing: 1, accepting: 0}
