@@ -110,6 +110,16 @@ def test_audit_reports_a_parent_whose_child_notice_was_lost(scene: Scene, other:
     assert found(scene) == held(root, 1, 0)
 
 
+@pytest.mark.parametrize("policy", OnDeath)
+def test_audit_reports_a_parent_whose_notice_of_a_dead_child_was_lost(scene: Scene, other: Scene, policy) -> None:
+    child = node(other, dies=policy)
+    root = begun(scene, child, at=other)
+    die(other, child)
+    assert found(scene) == []
+    other.execute("DEL", other.keys.outbox)
+    assert found(scene) == held(root, 1, 0)
+
+
 GONE: dict[str, Callable[[Scene, Node], Any]] = {
     "removed": lambda queue_scene, child: queue_scene.run(admin.remove_job(queue_scene.queue, child.id)),
     "purged": lambda queue_scene, child: queue_scene.run(purge_dead(queue_scene.queue, [child.id])),

@@ -137,8 +137,8 @@ def audit(queue: str, *, mend: bool = False) -> Plan[tuple[Breach, ...]]:
     small steps. It can be interrupted, and several can run at once.
 
     If a parent waits for children in other queues, the rows and outboxes of all queues are read too. It is a breach if
-    it waits for more children than this server has (protocol §8), or missed the death of a child in this queue. The
-    former can be reported briefly while a flow across queues is being added.
+    it waits for more children than this server has (protocol §8), or missed the death of a child. The former can be
+    reported briefly while a flow across queues is being added.
     """
     # The audit starts over if the queue moves to another server. Keep one `mended` list across these runs, because a
     # later run would not find, and so not report, the violations that were already repaired.

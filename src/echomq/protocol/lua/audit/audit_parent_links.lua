@@ -3,7 +3,8 @@
 -- §12.1).
 -- KEYS[1] -> any key of the children's queue
 -- ARGV[1] -> the parents' queue   then ids
--- returns a list of (child, parent) pairs
+-- returns a list of (child, parent) pairs. A dead child that notifies the parent through the outbox follows a `!`,
+--   because that notice may have been lost
 -- @include collect_garbage
 -- @include flow_conflict
 -- @include tell_parent
@@ -17,10 +18,11 @@ local function note(child, queue, parent)
 end
 
 for i = 2, #ARGV do
-  local row = read_row(ARGV[i], 'parent', 'parent_queue', 'also')
+  local row = read_row(ARGV[i], 'parent', 'parent_queue', 'also', 'state')
   if row and row[1] then
-    note(ARGV[i], row[2] or THIS_QUEUE, row[1])
-    for queue, parent in further_parents(row[3]) do note(ARGV[i], queue, parent) end
+    local notifier = row[4] == 'dead' and '!' .. ARGV[i] or ARGV[i]
+    note(row[2] and notifier or ARGV[i], row[2] or THIS_QUEUE, row[1])
+    for queue, parent in further_parents(row[3]) do note(notifier, queue, parent) end
   end
 end
 return out
