@@ -240,7 +240,6 @@ _CLASSES: dict[str, type[ServerError]] = {
 
 _ADVICE: dict[str, str] = {
     "token mismatch": "the job has since been claimed again, and the worker that now holds it will record its outcome",
-    "write lost": "the server has lost what this run wrote earlier, as in a failover, so the job will start again",
     "job gone": "the job no longer exists: it was completed or removed",
     "not active": "the job is not active: its lease expired, or another client changed its state",
     "not scheduled": "the job is not scheduled for later",
@@ -300,6 +299,11 @@ def decode_refusal(text: str) -> tuple[Refusal, str]:
 def refusal_of(outcome: object) -> Refusal | None:
     """Return why the server refused a call, or None if `outcome` is a result or another error."""
     return decode_refusal(outcome.reply)[0] if isinstance(outcome, ServerError) else None
+
+
+def is_lost_write(error: StaleTokenError) -> bool:
+    """Return whether a run was refused because the server has lost one of its earlier writes (protocol §15)."""
+    return error.reply.endswith("write lost")
 
 
 def without_arguments(text: str) -> str:

@@ -10,6 +10,7 @@ from echomq.identity.errors import InvalidInputError
 from echomq.protocol.fast_values import Record
 from echomq.protocol.validation import MAX_MS, MAX_PAYLOAD, integer, milliseconds, payload_of, span
 from echomq.protocol.verbs.callbacks import Callback
+from echomq.protocol.verbs.memo import NO_WRITE
 from echomq.runtime.error_text import ShortError
 
 
@@ -90,7 +91,7 @@ class Waiting(Later):
 
     entry: str = ""
     at_ms: int | None = None
-    after: Sequence[str] = field(default=(), compare=False, repr=False)
+    after: Sequence[str] = field(default=NO_WRITE, compare=False, repr=False)
     """The run's last write to the memo, as the fields of a `LastWrite`."""
 
 

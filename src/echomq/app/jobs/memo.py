@@ -41,7 +41,7 @@ from echomq.app.payload.losses import loss_warnings_of
 from echomq.app.payload.memo_values import MemoValue, unset_bytes, words
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.call import Plan
-from echomq.protocol.errors import OverloadedError, StaleTokenError, StateError
+from echomq.protocol.errors import OverloadedError, StaleTokenError, StateError, is_lost_write
 from echomq.protocol.limits import MAX_MEMO_NAMES, MAX_MEMO_PAYLOADS, MAX_STEP_NAME
 from echomq.protocol.replies import Claimed
 from echomq.protocol.validation import new_name
@@ -463,6 +463,11 @@ class Memo:
     def _end_unless_temporary(self, error: EchoMQError, token: int) -> None:
         if isinstance(error, StaleTokenError):
             if token == self._token:
+                if is_lost_write(error):
+                    _log.warning(
+                        "job %s will start again, because the server has lost records of this run, as in a failover",
+                        self.id,
+                    )
                 self.end(RELEASED)
         elif not (is_outage(error) or isinstance(error, OverloadedError)):
             self.end(error)

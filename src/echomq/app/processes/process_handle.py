@@ -249,11 +249,15 @@ class JobProcess:
             self._loop.call_soon_threadsafe(self._exited, code)
 
 
-def encode_outcome(outcome: Outcome) -> tuple[str, dict[str, object]]:
+def encode_outcome(outcome: Outcome, *, for_old_worker: bool = False) -> tuple[str, dict[str, object]]:
+    """Return an outcome's kind and members. A worker of release 0.6 would fail a job for a member that it lacks."""
     name = type(outcome).__name__
     if isinstance(outcome, Outcomes):
-        return name, {"each": [encode_outcome(item) for item in outcome.each]}
-    return name, {field.name: getattr(outcome, field.name) for field in fields(_KINDS[name])}
+        return name, {"each": [encode_outcome(item, for_old_worker=for_old_worker) for item in outcome.each]}
+    members = {field.name: getattr(outcome, field.name) for field in fields(_KINDS[name])}
+    if for_old_worker:
+        members.pop("after", None)
+    return name, members
 
 
 def _decode_outcome(name: str, members: dict[str, Any]) -> Outcome:

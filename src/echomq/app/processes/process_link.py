@@ -37,8 +37,12 @@ _HEADER_BYTES: Final = 4
 _READ_BYTES: Final = 65_536
 _ROOT: Final = str(Path(__file__).parents[3])
 _BOOTSTRAP: Final = (
-    "import sys; sys.path.insert(0, sys.argv[1]); from echomq.app.processes.process_link import main; main()"
+    "import sys; sys.path.insert(0, sys.argv[1]); import echomq.app.processes.process_link as link; "
+    "link.has_old_parent = False; link.main()"
 )
+
+has_old_parent: bool = True
+"""In a child, whether release 0.6 has started it, after an upgrade on disk. A newer parent resets this."""
 
 _starting: Final = threading.RLock()
 """A lock that keeps jobs from forking while a child process starts.
@@ -232,6 +236,8 @@ def main() -> None:
 
 def run_forked(template: Template, fds: list[int]) -> int:
     """The entry point of a fork of the template (a `ForkedMain`)."""
+    global has_old_parent
+    has_old_parent = False
     use_template(template)
     link = ProcessLink.inherited(fds[0])
     child_main: ChildMain = pickle.loads(_receive_main(link))  # noqa: S301  (from the process that has asked for this one)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from msgspec.structs import replace
 
@@ -54,8 +54,14 @@ class KeptLeases:
 
     lost: tuple[str, ...]
     cancelled: dict[str, str]
-    internal_forgotten: tuple[str, ...] = field(default=(), compare=False, repr=False)
-    """After `as_worker`, those of `lost` whose claims the server has lost, so that another run may have their token."""
+
+
+@dataclass(frozen=True, slots=True)
+class KeptByWorker(KeptLeases):
+    """The result of `as_worker`."""
+
+    forgotten: tuple[str, ...]
+    """Those of `lost` whose claims the server has lost, so that another run may have the same token."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,8 +75,8 @@ class LiveWorker:
 
 def _kept_leases(reply: Reply) -> KeptLeases:
     lost, pairs, *forgotten = as_list(reply)
-    cancelled = {as_text(job_id): text_of(reason) for job_id, reason in as_pairs(pairs)}
-    return KeptLeases(as_texts(lost), cancelled, *map(as_texts, forgotten))
+    kept = as_texts(lost), {as_text(job_id): text_of(reason) for job_id, reason in as_pairs(pairs)}
+    return KeptByWorker(*kept, as_texts(forgotten[0])) if forgotten else KeptLeases(*kept)
 
 
 def keep_leases(

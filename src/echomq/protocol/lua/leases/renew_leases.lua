@@ -8,7 +8,8 @@
 --   the worker's name, to also lose the jobs that another worker runs under the same token; or ''
 -- then id, token per job
 -- returns {ids that were not extended: stale, not active or gone}, {id, reason of each job with a cancel request},
---   and with a worker's name {those of the first ids whose claims the server has lost}; ERR lease, ERR arity, before the first write
+--   and with a worker's name {those of the first ids whose claims the server has lost};
+--   ERR lease, ERR arity, before the first write
 -- @include lease
 -- @include check_shape
 -- @include read_row

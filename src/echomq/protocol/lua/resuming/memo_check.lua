@@ -5,5 +5,6 @@
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3..5] -> the run's last write: see last_write.lua
 -- returns the run's standing; EMQSTALE job gone, EMQSTALE step token mismatch, EMQSTALE step write lost
 -- @include run_standing
-local _, reply = run_standing(ARGV[1], ARGV[2], 3)
-return reply
+-- @include last_write
+local row, reply = run_standing(ARGV[1], ARGV[2], 'memo', 'runs')
+return row and check_last_write(ARGV[1], row[4], row[5], 3) or reply

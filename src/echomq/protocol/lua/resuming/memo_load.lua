@@ -7,15 +7,16 @@
 -- returns {the run's standing, the id of this load, the memo's fields, their values}, or only the first two if the memo
 --   is too large for one call; EMQSTALE job gone, EMQSTALE step token mismatch, EMQSTALE step not active
 -- @include run_standing
+-- @include last_write
 -- @include memo
 -- @include note_run_times
 local id, digest = ARGV[1], ARGV[3]
-local row, standing = run_standing(id, ARGV[2], #ARGV + 1, 'state', 'waits', 'child_news', 'memo_size', 'due_ms')
+local row, standing = run_standing(id, ARGV[2], 'state', 'memo', 'waits', 'child_news', 'memo_size', 'due_ms', 'runs')
 if not row then return standing end
-if row[6] ~= 'active' then return redis.error_reply('EMQSTALE step not active') end
-local memo, runs, waits, size = row[4], row[5], row[7], tonumber(row[9] or nil) or 0
+if row[4] ~= 'active' then return redis.error_reply('EMQSTALE step not active') end
+local waits, size, runs = row[6], tonumber(row[8] or nil) or 0, row[10]
 -- The field `memo` ends with the digest of the payload that the entries were recorded for.
-if memo and string.match(memo, '%S*$') ~= digest then
+if row[5] and string.match(row[5], '%S*$') ~= digest then
   local void = { 'reached', 'waits' }
   size = 0
   for _, field in ipairs(memo_fields(id)) do
@@ -28,13 +29,13 @@ if memo and string.match(memo, '%S*$') ~= digest then
 elseif waits then
   close_wait(id, waits)
 end
-if string.match(memo or '', '^%d+') ~= ARGV[2] then
-  local due = tonumber(row[10] or nil)
+if string.match(row[5] or '', '^%d+') ~= ARGV[2] then
+  local due = tonumber(row[9] or nil)
   due = due and math.min(due, now)
   runs = note_run_times(id, 'D', due, 'R', math.max(now - ARGV[4], due or 0)) or runs
 end
 redis.call('HSET', KEYS[1], 'memo', ARGV[2] .. ' ' .. digest)
-if row[8] == '1' then redis.call('HSET', KEYS[1], 'child_news', '0') end
+if row[7] == '1' then redis.call('HSET', KEYS[1], 'child_news', '0') end
 local load = load_id(ARGV[2], runs)
 -- A large memo would hold up the server, so the client reads it in parts.
 if size > 65536 or redis.call('HLEN', KEYS[1]) > 250 then return { standing, load } end

@@ -10,12 +10,15 @@
 --   EMQSTALE step token mismatch, EMQSTALE step write lost; EMQSTATE memo is full. The position is the number of fields
 --   in the row after the write, from which a run with concurrent steps tells which of its writes was the last
 -- @include run_standing
+-- @include last_write
 -- @include memo
 -- @include note_reached
-local id, entry, field = ARGV[1], ARGV[3], 'm:' .. ARGV[3]
-local row, standing = run_standing(id, ARGV[2], 8, 'stalled', 'waits', 'memo_size', field)
+local id, entry = ARGV[1], ARGV[3]
+local row, standing = run_standing(id, ARGV[2], 'stalled', 'waits', 'memo_size', 'm:' .. entry, 'memo', 'runs')
 if not row then return standing end
-local kind, stalled, before = string.match(entry, '^%l+'), tonumber(row[6] or nil), row[9]
+local kind, stalled, before = string.match(entry, '^%l+'), tonumber(row[4] or nil), row[7]
+local lost = check_last_write(id, row[8], row[9], 8, entry == ARGV[9] and before)
+if lost then return lost end
 local count = redis.call('HLEN', KEYS[1])
 if before and kind ~= 'cursor' then
   local count_then = string.match(before, '^%d+%-%d+%-(%d+)')
@@ -23,11 +26,11 @@ if before and kind ~= 'cursor' then
 end
 local advances = stalled and string.sub(before or '', #STAMP) ~= ' ' .. ARGV[4]
 local stamp = ARGV[7] == '' and STAMP or string.format('%.0f-%s-%.0f ', now, ARGV[7], count)
-local other_bytes = (tonumber(row[8] or nil) or 0) - math.max(#(before or '') - #STAMP, 0)
+local other_bytes = (tonumber(row[6] or nil) or 0) - math.max(#(before or '') - #STAMP, 0)
 if not put_entry(id, entry, ARGV[4], stamp, other_bytes, ARGV[5]) then
   return redis.error_reply('EMQSTATE memo is full')
 end
-if kind ~= 'sent' and not row[7] then note_reached(id, entry) end
+if kind ~= 'sent' and not row[5] then note_reached(id, entry) end
 if ARGV[6] ~= '0' then
   redis.call('SET', KEYS[1] .. ':dependencies', ARGV[6])
   redis.call('HSETNX', KEYS[1], 'child_news', '0')

@@ -7,10 +7,13 @@
 -- ARGV[5..7] -> the run's last write: see last_write.lua
 -- returns the run's standing; EMQSTALE job gone, EMQSTALE step token mismatch, EMQSTALE step write lost
 -- @include run_standing
+-- @include last_write
 local signal, timeout = 'm:' .. ARGV[3], 'm:' .. ARGV[4]
-local row, standing = run_standing(ARGV[1], ARGV[2], 5, signal, timeout)
-if row and not row[7] and string.match(row[6] or '', '^%d+ $') then
-  redis.call('HSET', KEYS[1], timeout, row[6])
+local row, standing = run_standing(ARGV[1], ARGV[2], signal, timeout, 'memo', 'runs')
+local lost = row and check_last_write(ARGV[1], row[6], row[7], 5)
+if lost then return lost end
+if row and not row[5] and string.match(row[4] or '', '^%d+ $') then
+  redis.call('HSET', KEYS[1], timeout, row[4])
   redis.call('HDEL', KEYS[1], signal)
 end
 return standing

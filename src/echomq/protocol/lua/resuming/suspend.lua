@@ -15,7 +15,7 @@ local id, entry = ARGV[1], ARGV[5]
 local due, refused = parse_due('suspend', ARGV[3], ARGV[4])
 if not due then return refused end
 local row = read_row(id, 'memo', 'runs')
-if row and has_lost_write(id, row[1], row[2], ARGV[6], ARGV[7], ARGV[8]) then return delay_job(id, ARGV[2], now) or 1 end
+if row and check_last_write(id, row[1], row[2], 6) then return delay_job(id, ARGV[2], now) or 1 end
 local has_come
 if string.sub(entry, 1, 7) == 'gather:' then
   has_come = best_effort('HGET', KEYS[1], 'child_news') == '1'

@@ -9,12 +9,18 @@ local function load_id(memo, runs)
   return string.match(memo or '', '^%d*') .. '@' .. string.match(runs or '', '^%d*')
 end
 
--- Whether the run's last write is gone. `load` is the id of its load, or '' for no check. `entry` is the last entry that
--- it has written since, or ''. A cursor is overwritten, so it must also be as new as `at`, the time of that write.
-local function has_lost_write(id, memo, runs, load, entry, at)
-  if (load or '') == '' then return false end
-  if load ~= load_id(memo, runs) then return true end
-  if entry == '' then return false end
-  if at == '' then return redis.call('HEXISTS', row_of(id), 'm:' .. entry) == 0 end
-  return tonumber(string.match(redis.call('HGET', row_of(id), 'm:' .. entry) or '0', '^%d+')) < tonumber(at)
+-- Return a refusal if the run's last write is gone. Three arguments from `first` on name it: the id of the run's load,
+-- or '' for no check; the last entry that it has written since, or ''; and for a cursor, which is overwritten, the time
+-- of that write. `cursor` is that cursor's field, if the caller has read it already.
+local function check_last_write(id, memo, runs, first, cursor)
+  local load, entry, at = ARGV[first], ARGV[first + 1], ARGV[first + 2]
+  if load == '' then return nil end
+  local is_there = load == load_id(memo, runs)
+  if is_there and at ~= '' then
+    cursor = cursor or redis.call('HGET', row_of(id), 'm:' .. entry) or '0'
+    is_there = tonumber(string.match(cursor, '^%d+')) >= tonumber(at)
+  elseif is_there and entry ~= '' then
+    is_there = redis.call('HEXISTS', row_of(id), 'm:' .. entry) == 1
+  end
+  return not is_there and redis.error_reply('EMQSTALE step write lost') or nil
 end
