@@ -9,16 +9,22 @@ from pathlib import Path
 import pytest
 
 from support.faults.__main__ import replay
-from support.faults.accepted import ACCEPTED, Accepted
-from support.faults.records import Command, Fault, Injection, Problem, Request
+from support.faults.accepted import ACCEPTED, AFTER_FALLBACK, Accepted, AfterFallback
+from support.faults.records import Command, Fault, Injection, Outcome, Problem, Request
 from support.faults.simulator import start_simulator
-from support.faults.sweep import Sweep
+from support.faults.sweep import Sweep, replay_command
 from support.requirements import require_linux
 from support.servers import Kind, find_binary
 
 IN_CI = ("plain", "callback_across_no_result", "chain_tail_across")
 """With the other tests of this file, these must stay within one processor minute."""
 BEFORE_A_RELEASE = ("delayed_and_awaited", "ordered_lane", "retry_dead", "on_failure_and_dead")
+FALLBACKS_IN_CI = {
+    "steps_fit_together": [Fault.FALL_BACK_1],
+    "gather_across": [Fault.FALL_BACK_QUEUE],
+    "same_token": [Fault.FALL_BACK_AWAY],
+}
+"""Together with `replicas` for the first scenario, these must stay within 30 processor seconds."""
 
 EXPIRED = Accepted("expires", "claim", "no_reply", "died: expired", "", "")
 LOST_CLAIM = Injection(Command(1, "worker1", "claim", "a", 0), Fault.NO_REPLY)
@@ -44,6 +50,27 @@ def test_scenario_has_its_expected_outcome_with_every_fault(simulator, scenario)
     sweep.run_scenario(Request(scenario))
     assert (sweep.failed_runs, sweep.stale_entries()) == (0, [])
     assert sweep.runs > len(Fault)
+
+
+@pytest.mark.extra
+@pytest.mark.deadline(300)
+@pytest.mark.parametrize(
+    ("scenario", "replicas"), [*((name, False) for name in FALLBACKS_IN_CI), ("steps_fit_together", True)]
+)
+def test_scenario_has_an_allowed_outcome_when_the_server_falls_back(simulator, scenario, replicas):
+    sweep = Sweep([simulator])
+    sweep.run_fallbacks(Request(scenario, replicas=replicas), FALLBACKS_IN_CI[scenario])
+    assert (sweep.failed_runs, sweep.runs > 1) == (0, True)
+
+
+@pytest.mark.extra
+def test_run_with_two_faults_can_be_replayed_by_its_command(simulator, capsys):
+    kill = next(found for found in simulator.run(Request("plain")).injections if found.fault is Fault.DIE_AFTER)
+    request = Request("plain", first=kill)
+    second = next(found for found in simulator.run(request).injections if found.fault is Fault.FALL_BACK_1)
+    request = replace(request, injection=second)
+    assert replay(simulator, Request("plain"), replay_command(request).partition("REPLAY=")[2])
+    assert f"{simulator.run(request).checksum:08x}" in capsys.readouterr().out
 
 
 @pytest.mark.extra
@@ -98,7 +125,17 @@ def test_entry_covers_only_its_scenario_script_and_fault_and_no_fatal_problem():
     assert not EXPIRED.covers("expires", LOST_CLAIM, replace(died, is_fatal=True))
 
 
+def test_fallback_entry_needs_its_lost_write_and_covers_no_fatal_problem():
+    entry, twice = AfterFallback("ran twice", "", "retry"), Problem("ran twice: x")
+    request, outcome = Request("plain"), Outcome((twice,), lost_writes=frozenset({"claim", "retry"}))
+    assert entry.covers(request, outcome, twice)
+    assert not entry.covers(request, replace(outcome, lost_writes=frozenset({"claim"})), twice)
+    assert not replace(entry, scripts="").covers(request, replace(outcome, lost_writes=frozenset()), twice)
+    assert not entry.covers(replace(request, replicas=True), outcome, twice)
+    assert not entry.covers(request, outcome, replace(twice, is_fatal=True))
+
+
 def test_manual_has_the_sentence_of_each_accepted_outcome():
-    for entry in ACCEPTED:
+    for entry in (*ACCEPTED, *AFTER_FALLBACK):
         page = (Path(__file__).parents[1] / "docs" / entry.page).read_text(encoding="utf-8")
         assert entry.sentence in " ".join(page.replace("**", "").split()), entry

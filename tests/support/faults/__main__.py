@@ -12,25 +12,30 @@ from dataclasses import replace
 
 from support.faults.records import Request
 from support.faults.simulator import Simulator, start_simulator
-from support.faults.sweep import Sweep
+from support.faults.sweep import KILLS, Sweep
 from support.requirements import find_compiler
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser("python -m support.faults", description=__doc__)
     parser.add_argument("--only", type=lambda names: names.split(","), metavar="SCENARIO,...")
-    parser.add_argument("--replay", metavar="NUMBER:FAULT", help="trace one run; `none` is the run without a fault")
+    parser.add_argument(
+        "--replay", metavar="[replicas,]NUMBER:FAULT,...", help="trace one run; `none` is the run without a fault"
+    )
     parser.add_argument("--seed", type=int, default=0, help="other than 0, gives the connections different delays")
     parser.add_argument("--wide", action="store_true", help="fail every command, not only those that write")
     return parser
 
 
 def replay(simulator: Simulator, request: Request, wanted: str) -> bool:
-    if wanted != "none":
+    names = wanted.split(",")
+    request = replace(request, replicas="replicas" in names)
+    for name in (name for name in names if name not in ("none", "replicas")):
+        request = replace(request, first=request.injection, injection=None)
         injections = {str(found): found for found in simulator.run(replace(request, wide=True)).injections}
-        if wanted not in injections:
+        if name not in injections:
             sys.exit(f"{request.scenario} has no run {wanted}. Numbers change with the code, so sweep it again.")
-        request = replace(request, injection=injections[wanted])
+        request = replace(request, injection=injections[name])
     outcome = simulator.run(replace(request, verbose=True))
     print(f"checksum of the commands: {outcome.checksum:08x}")
     if has_passed := Sweep([simulator]).judge(request, outcome):
@@ -43,6 +48,10 @@ def sweep_all(simulators: list[Simulator], requests: list[Request], *, check_ent
     for request in requests:
         runs_before = sweep.runs
         sweep.run_scenario(request)
+        sweep.run_fallbacks(request)
+        sweep.run_fallbacks(replace(request, replicas=True))
+        if request.scenario in KILLS:
+            sweep.run_second_faults(request)
         print(f"{request.scenario}: {sweep.runs - runs_before} runs")
     stale = sweep.stale_entries() if check_entries else []
     for entry in stale:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from support.faults.records import Injection, Problem
+from support.faults.records import Injection, Outcome, Problem, Request
 
 
 @dataclass(frozen=True)
@@ -25,6 +25,28 @@ class Accepted:
             and scenario in self.scenarios.split()
             and injection.command.name in self.scripts.split()
             and injection.fault in self.faults.split()
+            and self.problem in problem.text
+        )
+
+
+@dataclass(frozen=True)
+class AfterFallback:
+    """An outcome that any scenario may have after the server has lost writes."""
+
+    problem: str
+    """A part of the problem's text."""
+    sentence: str
+    scripts: str = ""
+    """One of the lost writes must be by one of these scripts, if there are any."""
+    with_replicas: bool = False
+    """Whether `replicas` doesn't prevent it."""
+    page: str = "servers.md"
+
+    def covers(self, request: Request, outcome: Outcome, problem: Problem) -> bool:
+        return (
+            not problem.is_fatal
+            and (self.with_replicas or not request.replicas)
+            and bool(outcome.lost_writes.intersection(self.scripts.split() or outcome.lost_writes))
             and self.problem in problem.text
         )
 
@@ -98,6 +120,14 @@ ACCEPTED = (
         sentence=_LATE,
     ),
     Accepted(
+        scenarios="fenced_cursor",
+        scripts="memo_put",
+        faults="late",
+        problem="ran twice",
+        page="errors.md",
+        sentence=_LATE,
+    ),
+    Accepted(
         scenarios="ordered_lane ordered_bulk",
         scripts="record_run_info retry",
         faults="late",
@@ -110,7 +140,7 @@ ACCEPTED = (
         scripts="admit",
         faults="id_waiting id_completed",
         problem="out of order",
-        page="guarantees.md",
+        page="reference/ids.md",
         sentence="In an ordered lane or a backfill, later jobs of the same bulk send may pass the job",
     ),
     Accepted(
@@ -121,7 +151,29 @@ ACCEPTED = (
         scripts="flow_add flow_add_rest flow_build memo_put admit_many",
         faults="id_waiting id_completed",
         problem="another job took its id",
-        page="guarantees.md",
+        page="reference/ids.md",
         sentence="The job is then not added, and the parent dies with `another job took its id`",
     ),
+)
+
+_AGAIN = "Jobs, attempts and steps that ended in that time run again"
+_FAILED_AGAIN = "A failed attempt or a death doesn't wait either, so a failover can undo it"
+_WHOLE_QUEUE = "Actions on a whole queue or lane, such as pausing or deleting its dead jobs, don't wait"
+
+AFTER_FALLBACK = (
+    AfterFallback("a send is gone", "Sends, signals and other calls of that time are gone"),
+    AfterFallback(
+        "ran as two jobs", "A scheduled time, a callback or a child of `gather` can run twice, under two ids"
+    ),
+    AfterFallback("the audit names a parent", "The parent of a flow across queues can wait forever"),
+    AfterFallback("because another job took its id", "or die with `another job took its id`"),
+    AfterFallback("a step returned two values", _AGAIN, "memo_put"),
+    AfterFallback("signal() returned True", "A job can act on a timeout that the server has forgotten", "memo_load"),
+    AfterFallback("out of order", "A lane may run later jobs before you have sent the lost ones again", "admit"),
+    AfterFallback("died: expired", _AGAIN, "complete_many"),
+    AfterFallback("the burst ended early", _LOST_CLAIM, with_replicas=True, page="workers.md"),
+    AfterFallback("ran twice", _FAILED_AGAIN, "retry", with_replicas=True),
+    AfterFallback("the death was logged twice", _FAILED_AGAIN, "retry", with_replicas=True),
+    AfterFallback("dead jobs instead of 0", _WHOLE_QUEUE, "purge_dead", with_replicas=True),
+    AfterFallback("the queue is paused", _WHOLE_QUEUE, "resume_queue", with_replicas=True),
 )

@@ -30,7 +30,10 @@ class Answer:
     """The outcome of a call, as far as its caller can tell."""
 
     confirmed: bool | None
-    """True if the call returned, False if it surely did nothing, and None if the caller can't tell or was killed."""
+    """True if the call returned, False if it surely did nothing, and None if the caller can't tell or was killed.
+
+    It is None too if the server has since lost what the call wrote.
+    """
     value: Any = None
     error: EchoMQError | None = None
 
@@ -70,8 +73,9 @@ class _WorkerSlot:
 
 
 class Fleet:
-    def __init__(self, on_worker_error: Callable[[EchoMQError], None]) -> None:
+    def __init__(self, on_worker_error: Callable[[EchoMQError], None], *, replicas: bool) -> None:
         self.release = Release()
+        self._url_options = "?replicas=1" if replicas else ""
         self._on_worker_error = on_worker_error
         self._apps: dict[Process, App] = {}
         self._slots: dict[Process, _WorkerSlot] = {}
@@ -91,7 +95,7 @@ class Fleet:
         process = scheduler.current_process()
         if process not in self._apps:
             # EchoMQ keeps some state for each address in module globals, so each process gets another address.
-            mq = EchoMQ(f"unix:///simulated/{len(self._apps)}")
+            mq = EchoMQ(f"unix:///simulated/{len(self._apps)}{self._url_options}")
             jobs = {name: define(mq) for name, define in self._own_release().definitions.items()}
             self._apps[process] = App(mq=mq, **jobs)
         return self._apps[process]

@@ -37,6 +37,12 @@ def unfinished(client: RawClient, other_job: JobKey | None) -> list[str]:
     return found
 
 
+def gathering(client: RawClient) -> list[JobKey]:
+    """Return the jobs that wait in a `gather`."""
+    rows = filter(None, map(_ROW.fullmatch, _all_keys(client)))
+    return [row.groups() for row in rows if (client.execute("HGET", row[0], "waits") or b"").startswith(b"gather:")]
+
+
 def dead_jobs(client: RawClient) -> dict[JobKey, str]:
     """Return the first line of each dead job's error."""
     found = {}

@@ -23,9 +23,15 @@ class Fault(StrEnum):
     LOADING = auto()
     ID_WAITING = auto()
     ID_COMPLETED = auto()
+    FALL_BACK_1 = auto()
+    FALL_BACK_2 = auto()
+    FALL_BACK_ALL = auto()
+    FALL_BACK_AWAY = auto()
+    FALL_BACK_QUEUE = auto()
 
 
 TAKEN_ID = (Fault.ID_WAITING, Fault.ID_COMPLETED)
+FALLBACKS = tuple(fault for fault in Fault if fault.startswith("fall_back"))
 
 
 class Command(NamedTuple):
@@ -68,6 +74,14 @@ class Request:
     seed: int = 0
     wide: bool = False
     verbose: bool = False
+    first: Injection | None = None
+    """An earlier fault. Without `injection`, the run lists the faults to try after it."""
+    replicas: bool = False
+    """Whether every process has `replicas=1`."""
+
+    @property
+    def faults(self) -> list[Injection]:
+        return [injection for injection in (self.first, self.injection) if injection]
 
 
 @dataclass(frozen=True)
@@ -76,4 +90,6 @@ class Outcome:
     checksum: int = 0
     """The checksum of the last command."""
     injections: tuple[Injection, ...] = ()
-    """After a run without a fault, the faults to try."""
+    """After a run without an `injection`, the faults to try."""
+    lost_writes: frozenset[str] = frozenset()
+    """The names of the scripts and commands whose writes the server has lost."""

@@ -4,34 +4,33 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any
 
 from echomq import EchoMQ, JobContext, current_job
-from echomq.protocol.verbs.audit import audit
+from echomq.errors import NoResultError
+from echomq.protocol.errors import ID_TAKEN
+from echomq.protocol.keys import keys
+from echomq.protocol.verbs.audit import Breach, audit
 from support.faults import leftovers
+from support.faults.effects import Effect, repeats
 from support.faults.fleet import Action, Answer, App, Fleet, Release
 from support.faults.records import Outcome, Problem, Request
 from support.faults.simulation import determinism, scheduler, sockets, threads
 from support.faults.simulation.commands import OBSERVER
 from support.faults.simulation.network import Network
-from support.faults.simulation.scheduler import Process
+from support.faults.simulation.replica import LaggingReplica
 from support.faults.simulation.stepped_server import SteppedServer
 from support.invariants import queues_on
 
-_STUCK_S = 120
+_STUCK_S = 180
+_RECHECK_S = 20
+"""Stands for the 15 minutes after which a `gather` checks its children, which would take long to simulate."""
+_AUDIT_AFTER_S = 60
+"""When an operator audits the queues after a failover. By then, interrupted flows have been completed."""
+_SENDS = {"admit", "admit_many", "enqueue", "enqueue_many", "schedule", "flow_add", "flow_add_rest", "flow_build"}
 _STAGGER_S = 0.37
 """The time between the starts of two workers, so that their timers don't coincide."""
 _ANY_RESULT = object()
-
-
-class Effect(NamedTuple):
-    """Something that a job did, under a tag that should occur only once."""
-
-    tag: str
-    job_id: str
-    claim: int
-    process: Process
-    at: float
 
 
 class _StuckError(Exception):
@@ -44,13 +43,18 @@ class World:
         self.effects: list[Effect] = []
         self.problems: list[Problem] = []
         self.log: list[logging.LogRecord] = []
-        self._fleet = Fleet(lambda error: self.check(False, f"a worker exited with {type(error).__name__}"))
+        self._fleet = Fleet(
+            lambda error: self.check(False, f"a worker exited with {type(error).__name__}"), replicas=request.replicas
+        )
+        self._faults, self._has_replicas = request.faults, request.replicas
         self.network = Network(server, request, self._fleet.restart)
         self._taken = request.injection and request.injection.taken
         self._expected: set[str] = set()
         self._repeatable: set[str] = set()
         self._dead_count = 0
         self._has_unexpected_death = False
+        self._rechecked_at = 0.0
+        self._has_lost_work = False
 
     # The app
 
@@ -86,6 +90,11 @@ class World:
         if survey := self.network.survey:
             survey.others_per_kind = max(survey.others_per_kind, 1)
 
+    def skip_fallbacks(self) -> None:
+        """Don't let the server fall back in this scenario."""
+        if survey := self.network.survey:
+            survey.tries_fallbacks = False
+
     def start_workers(self, count: int = 2, **options: Any) -> None:
         """Start workers. One that dies is replaced a second later."""
         for _ in range(count):
@@ -105,18 +114,26 @@ class World:
 
     def call(self, action: Action, client: str = "client") -> Answer:
         """Run a function or coroutine function of the app in a client process."""
-        answer = self._fleet.start_call(client, action)
+        self._wait_for_failover()
+        lost_before, answer = len(self._lost_writes(client)), self._fleet.start_call(client, action)
         self.until(answer, "a call does not return", every_s=0.002)
         self.network.trace("CALL %s: confirmed=%s, error=%r", client, answer().confirmed, answer().error)
+        if len(self._lost_writes(client)) > lost_before and client != OBSERVER:
+            self._wait_for_failover()
+            return Answer(None)
         return answer()
 
+    def start_call(self, action: Action) -> Callable[[], Answer | None]:
+        """Like `call`, but return at once, with a function that returns the answer, or None until there is one."""
+        return self._fleet.start_call("background", action)
+
     def retry(self, action: Action) -> Any:
-        """Make a call that is safe to repeat, repeat it once if it is not confirmed, and return its value."""
-        if not (answer := self.call(action)).confirmed:
+        """Make a call that is safe to repeat, repeat it if it is not confirmed, and return its value."""
+        for _ in range(1 + len(self._faults)):
+            if (answer := self.call(action)).confirmed:
+                return answer.value
             scheduler.wait(0.5)
-            if not (answer := self.call(action)).confirmed:
-                raise _StuckError(f"the repeated call raised {answer.error!r}")
-        return answer.value
+        raise _StuckError(f"the repeated call raised {answer.error!r}")
 
     def without_faults(self, action: Action) -> Any:
         """Make a call that only prepares or observes, and return its value or its error."""
@@ -129,6 +146,7 @@ class World:
             if (waited_s := scheduler.now() - began) > _STUCK_S:
                 raise _StuckError("; ".join([problem, *leftovers.unfinished(self.raw, self._taken)[:3]]))
             scheduler.wait(min(2.0, max(every_s, waited_s / 10)))
+            self._recover_from_failover()
 
     def wait_for_fault(self) -> None:
         """Wait until no process is frozen and no request is held back."""
@@ -142,6 +160,42 @@ class World:
 
     def _is_undisturbed(self) -> bool:
         return scheduler.now() >= self.network.disturbed_until
+
+    # A server that falls back
+
+    @property
+    def failover(self) -> LaggingReplica | None:
+        """The replica that has fallen behind, unless all processes wait for it, so that they may lose nothing."""
+        return None if self._has_replicas else self.network.replica
+
+    def _lost_writes(self, process: str | None = None) -> list[str]:
+        missed = self.failover.missed if self.failover else ()
+        return [write.name for write in missed if process in (None, write.process)]
+
+    def _wait_for_failover(self) -> None:
+        if replica := self.network.replica:
+            self.until(lambda: not replica.is_behind, "the replica does not take over")
+
+    def _recover_from_failover(self) -> None:
+        """Let each `gather` check its children, and later do as "After a failover" in servers.md says."""
+        now = scheduler.now()
+        if self.failover and now > max(self.failover.took_over_at, self._rechecked_at) + _RECHECK_S:
+            self._rechecked_at = now
+            for queue, job_id in leftovers.gathering(self.raw):
+                self.raw.execute("ZADD", keys(queue).schedule, "XX", 0, job_id)
+            for breach in self._audit() if now > self.failover.took_over_at + _AUDIT_AFTER_S else ():
+                if breach.what.startswith("held forever"):
+                    self._note_lost_work(f"the audit names a parent: {breach}")
+                    self.without_faults(lambda app, parent=breach.subject: app.mq.cancel(parent))
+
+    def _note_lost_work(self, problem: str) -> None:
+        """Report why the scenario can't have all its effects. From now on, only its jobs' ends are required."""
+        self._has_lost_work = self._has_unexpected_death = True
+        self.check(False, problem)
+
+    def _audit(self) -> list[Breach]:
+        queues = sorted(queues_on(self.raw))
+        return self.without_faults(lambda app: [found for queue in queues for found in app.mq.run(audit(queue))])
 
     # Expectations
 
@@ -167,6 +221,12 @@ class World:
         handle = sent.value[0] if isinstance(sent.value, list) else sent.value
         job = getattr(handle, "job", handle)  # a flow's last job
         reason = job and leftovers.dead_jobs(self.raw).get((job.queue, job.id))
+        if (missing or not sent.confirmed) and not _SENDS.isdisjoint(self._lost_writes()):
+            self._note_lost_work(f"a send is gone; missing: {missing}")
+        if self.failover and any(ID_TAKEN in error for error in leftovers.dead_jobs(self.raw).values()):
+            self._note_lost_work(f"a parent has died, because {ID_TAKEN}")
+        if self._has_lost_work:
+            return
         if reason and (missing or not dead):
             self._has_unexpected_death = True
             self.check(False, f"died: {reason}")
@@ -174,7 +234,8 @@ class World:
             self._dead_count += dead
             self.check(not missing, f"lost: {missing}", is_fatal=True)
             self.check(sent.confirmed is not False, f"ran, although the call raised {sent.error!r}")
-            if job and result is not _ANY_RESULT:
+            # With `replicas`, every result is kept for a while.
+            if job and result is not _ANY_RESULT and not (result is NoResultError and self._has_replicas):
                 got = self.without_faults(lambda app: app.mq.handle(job.id, queue=job.queue).get(0))
                 self.check(got == result or type(got) is result, f"wrong result: {got!r}")
                 self.check(not job.duplicate, "a first send is reported as a duplicate")
@@ -187,14 +248,8 @@ class World:
     def check_effects(self) -> None:
         for tag in self.tags():
             self.check(tag in self._expected, f"unexpected: {tag}")
-            runs = [effect for effect in self.effects if effect.tag == tag and tag not in self._repeatable]
-            # A job may run again only under a later claim, after its worker was killed or frozen.
-            earlier = [run.process for run in sorted(runs, key=lambda run: run.claim)[:-1]]
-            is_excused = all(process.is_killed or process.frozen_until_us for process in earlier)
-            if len({run.job_id for run in runs}) > 1:
-                self.check(False, f"ran as two jobs: {tag}")
-            else:
-                self.check(is_excused and len({run.claim for run in runs}) == len(runs), f"ran twice: {tag}")
+            if tag not in self._repeatable and (problem := repeats(tag, self.effects, self.failover)):
+                self.check(False, problem)
 
     def check_server(self) -> None:
         dead = list(leftovers.dead_jobs(self.raw).values())
@@ -204,8 +259,7 @@ class World:
         if self._taken:
             is_intact = leftovers.job_contents(self.raw, *self._taken) == self.network.other_job
             self.check(is_intact, "the job that had the id first has changed", is_fatal=True)
-        breaches, queues = leftovers.breaches(self.raw), sorted(queues_on(self.raw))
-        breaches += self.without_faults(lambda app: [found for queue in queues for found in app.mq.run(audit(queue))])
+        breaches = [*leftovers.breaches(self.raw), *self._audit()]
         self.check(not breaches, f"audit: {breaches}", is_fatal=True)
 
 
@@ -243,7 +297,7 @@ def run(scenario: Callable[[World], None], request: Request, socket_path: str) -
     except _StuckError as error:
         world.check(False, f"stuck: {error}", is_fatal=True)
     world.check(not threads.crashes, "\n".join(threads.crashes), is_fatal=True)
-    if network.survey:
-        return Outcome(tuple(world.problems), network.checksum, tuple(network.survey.injections))
-    world.check(network.has_injected, "the commands differed from those of the run without a fault", is_fatal=True)
-    return Outcome(tuple(world.problems), network.checksum)
+    world.check(not network.to_inject, "the commands differed from those of the run without a fault", is_fatal=True)
+    injections = network.survey.injections() if network.survey else ()
+    lost_writes = frozenset(write.name for write in network.replica.missed) if network.replica else frozenset()
+    return Outcome(tuple(world.problems), network.checksum, injections, lost_writes)

@@ -49,6 +49,7 @@ def copy(world):
         copies[-1].check(restart=True, to_folder=False)
         copies[-1].run()
 
+    world.skip_fallbacks()  # the simulated replica holds only one of the two databases
     copies, markers = [], [keys(queue).copying for queue in "ab"]
     world.without_faults(lambda app: chain(app.say.options(lane="l").s("x"), app.say_in_b.s("y")).enqueue())
     world.raw.execute("SWAPDB", 0, 1)

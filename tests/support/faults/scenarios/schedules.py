@@ -28,8 +28,8 @@ def expect_every_four_seconds(world):
     world.wait_for_jobs()
     count = len(world.tags())
     world.until(lambda: len(world.tags()) > count, "the schedule has stopped")
-    if world.network.has_killed:
-        time.sleep(35)  # a killed worker counts as live for 30 seconds
+    if world.network.has_killed or world.failover:
+        time.sleep(35)  # a worker that was killed, or whose farewell was lost, counts as live for 30 seconds
     active = world.without_faults(lambda app: app.mq.schedules())
     world.check(len(active) == 1, f"{len(active)} schedules are active")
     world.wait_for_jobs()
@@ -73,6 +73,9 @@ def schedule_runs_twice(world, options):
     world.until(lambda: len(world.tags()) >= 2, "the schedule has stopped")
     world.expect(*world.tags()[:2])
     time.sleep(2)
+    if world.failover:  # the runs of the lost time don't count
+        world.wait_for_jobs()
+        world.allow(*world.tags()[:4])
 
 
 @scenario

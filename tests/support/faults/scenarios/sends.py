@@ -104,5 +104,5 @@ def lane_keeps_its_order_through_a_retry(world, send):
     retry = "x3" if "x3" in world.tags() else "x2"
     world.expect("x1", retry, "y1", "z1")
     world.check(retry == "x2", "one failure was counted twice")
-    order = [effect.tag for effect in world.effects]
+    order = world.tags() if world.failover else [effect.tag for effect in world.effects]
     world.check(order == sorted(order), f"out of order: {order}")

@@ -103,6 +103,7 @@ def stream(world):
     world.start_workers()
     job = world.without_faults(lambda app: app.tokens.enqueue())
     items = world.retry(listen)
+    world.wait_for_jobs()
     result = world.without_faults(lambda _: job.get(0))
     world.check(items == result == ["2.0", "2.1", "2.2"], f"the listener got {items}, and the result is {result!r}")
 

@@ -7,7 +7,7 @@ import re
 from collections import Counter
 
 from echomq.protocol.scripts import Script, registered
-from support.faults.records import TAKEN_ID, Command, Fault, Injection
+from support.faults.records import FALLBACKS, TAKEN_ID, Command, Fault, Injection
 from support.raw import RawClient
 
 Words = list[bytes]
@@ -15,10 +15,13 @@ Words = list[bytes]
 OBSERVER = "observer"
 """The process whose commands get no faults."""
 
-_ROUTINE_WRITES = {"check_queues", "history_add", "lapsed_requeue_or_dead", "take_wakes", "worker_heartbeat"}
+_RECOVERY = "lapsed_requeue_or_dead"
+_ROUTINE_WRITES = {"check_queues", "history_add", _RECOVERY, "take_wakes", "worker_heartbeat"}
 """Workers run these in every scenario. Like writes outside any queue, they get faults in the scenario `routine`."""
+_WAKES = {"BLPOP", "LPUSH"}
+"""Wakes are only hints, so a server doesn't begin to fall back at one."""
 
-_WRITE_FAULTS = [fault for fault in Fault if fault not in TAKEN_ID]
+_WRITE_FAULTS = [fault for fault in Fault if fault not in TAKEN_ID + FALLBACKS]
 _READ_FAULTS = [Fault.NO_REPLY, Fault.SILENCE, Fault.PAUSE, Fault.LOADING]
 _SCRIPTS = {script.sha.encode(): script for script in registered()}
 _QUEUE = re.compile(rb"emq:\{(.+?)\}")
@@ -53,35 +56,55 @@ def flags_of(client: RawClient, words: Words) -> set[str]:
     return {"write"} if "allow-oom" in first_line else {"write", "denyoom"}
 
 
-class Survey:
-    """Watches a run without a fault, and lists the faults to try."""
+def is_routine(command: Command) -> bool:
+    """Whether a write is a worker's upkeep, lies outside any queue, or is the dummy write before a `WAIT`."""
+    return not command.queue or command.name in _ROUTINE_WRITES or command.name == "EVAL"
 
-    def __init__(self, client: RawClient, *, wide: bool) -> None:
+
+def count_changes(client: RawClient) -> bytes:
+    return re.search(rb"rdb_changes_since_last_save:(\d+)", client.execute("INFO", "persistence"))[1]
+
+
+class Survey:
+    """Watches a run without a fault, or the rest of a run after its first fault, and lists the faults to try."""
+
+    def __init__(self, client: RawClient, *, wide: bool, after_fault: bool) -> None:
         self._client = client
-        self._changes = self._count_changes()
+        self._after_fault = after_fault
+        self._changes = count_changes(client)
         self._first_mentions: dict[bytes, Command] = {}
         self._rows: set[bytes] = set()
         self._others_seen: Counter[tuple[str, bool]] = Counter()
-        self.injections: list[Injection] = []
+        self._injections: list[Injection] = []
+        self._queues: set[str] = set()
+        self.tries_fallbacks = True
         self.others_per_kind = math.inf if wide else 0
         """How many handshake commands, reads and routine writes get faults, for each process, name and queue."""
 
+    def injections(self) -> tuple[Injection, ...]:
+        """Return the faults to try. If the run has used only one queue, losing its writes is like losing all."""
+        left_out = FALLBACKS if not self.tries_fallbacks else (Fault.FALL_BACK_QUEUE,) * (len(self._queues) < 2)
+        return tuple(injection for injection in self._injections if injection.fault not in left_out)
+
     def record(self, command: Command, words: Words) -> None:
         """Record a command that has just run."""
-        before, self._changes = self._changes, self._count_changes()
+        before, self._changes = self._changes, count_changes(self._client)
         has_written = before != self._changes
-        taken_ids = self._taken_ids(command, words)
+        taken_ids = [] if self._after_fault else self._taken_ids(command, words)
         if command.process == OBSERVER:
             return
-        if not has_written or not command.queue or command.name in _ROUTINE_WRITES:
+        is_recovery = self._after_fault and command.name == _RECOVERY
+        is_work = has_written and (is_recovery or not is_routine(command))
+        if not is_work:
             kind = str(command), has_written
             self._others_seen[kind] += 1
             if self._others_seen[kind] > self.others_per_kind:
                 return
-        self.injections += [Injection(command, fault) for fault in self._faults_for(words)] + taken_ids
-
-    def _count_changes(self) -> bytes:
-        return re.search(rb"rdb_changes_since_last_save:(\d+)", self._client.execute("INFO", "persistence"))[1]
+        faults = self._faults_for(words)
+        if is_work and command.name not in _WAKES:
+            self._queues.add(command.queue)
+            faults += FALLBACKS
+        self._injections += [Injection(command, fault) for fault in faults] + taken_ids
 
     def _faults_for(self, words: Words) -> list[Fault]:
         flags = flags_of(self._client, words)

@@ -1,4 +1,4 @@
-"""Carries commands from the simulated sockets to the server, and injects the fault."""
+"""Carries commands from the simulated sockets to the server, and injects the faults."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ import hiredis
 
 from support.colliding_proxy import store_other_job
 from support.faults.leftovers import job_contents
-from support.faults.records import Command, Fault, Request
+from support.faults.records import FALLBACKS, Command, Fault, Injection, Request
 from support.faults.simulation import scheduler
-from support.faults.simulation.commands import Survey, Words, arguments_of, flags_of, name_of, queue_of
+from support.faults.simulation.commands import Survey, Words, arguments_of, count_changes, flags_of, name_of, queue_of
+from support.faults.simulation.replica import LAG_S, LaggingReplica
 from support.faults.simulation.scheduler import Process, call_later
 from support.faults.simulation.sockets import Socket
 from support.faults.simulation.stepped_server import SteppedServer
@@ -22,12 +23,17 @@ from support.faults.simulation.stepped_server import SteppedServer
 _FREEZE_S = 45
 """Longer than a lease."""
 _LATE_S = 1.2
+_CUT_OFF_S = 2
+"""Long enough for another worker to reconnect first."""
 _AFTERMATH_S = 1.5
 """How long a run continues after its fault has ended, so that delayed effects can appear."""
 _LATENCY_S = 0.00025
+_LATENCY_AFTER_FAILOVER_S = 0.02
+"""Workers poll without pause for a moment after a reconnect, which at the usual latency doubles the cost of a run."""
 _SEEDED_LATENCIES_S = (0.0001, 0.0005, 0.002, 0.008)
 _READONLY = b"-READONLY You can't write against a read only replica.\r\n"
 _LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"
+_HAS_REPLICA = b"connected_slaves:1\r\nrepl_backlog_active:1"
 
 
 class Link:
@@ -41,6 +47,7 @@ class Link:
         """The requests that the link is holding back, or None if it is forwarding them."""
         self.on_client_close: Callable[[], None] = self.close
         self.is_blocked = False
+        self.is_ahead_of_replica = False
         self._network = network
         self._reader = hiredis.Reader()
 
@@ -66,10 +73,14 @@ class Link:
 
 class Network:
     def __init__(self, server: SteppedServer, request: Request, on_kill: Callable[[Process], None]) -> None:
-        self.server, self.injection = server, request.injection
-        self.survey = None if request.injection else Survey(server.client, wide=request.wide)
+        self.server, self._request = server, request
+        self.to_inject = request.faults
+        self.survey: Survey | None = None
+        self._begin_survey()
+        self.replica: LaggingReplica | None = None
+        """The replica that has fallen behind, also after it has taken over."""
         self.checksum = 0
-        self.has_injected = self.has_killed = False
+        self.has_killed = False
         self.disturbed_until = 0.0
         self.other_job: list[object] | None = None
         """What was stored under the taken id."""
@@ -77,14 +88,23 @@ class Network:
         self._random = random.Random(request.seed) if request.seed else None
         self._links: list[Link] = []
         self._count = 0
+        self._cut_off_until: dict[Process, float] = {}
+
+    def _begin_survey(self) -> None:
+        request = self._request
+        if not (request.injection or self.to_inject):
+            self.survey = Survey(self.server.client, wide=request.wide, after_fault=bool(request.first))
 
     def trace(self, template: str, *values: object) -> None:
         if self._verbose:
             print(f"{scheduler.now():10.6f}", template % values, flush=True)
 
     def accept(self, client: Socket) -> Link:
-        link = Link(self, client, self._random.choice(_SEEDED_LATENCIES_S) if self._random else _LATENCY_S)
+        latency_s = _LATENCY_AFTER_FAILOVER_S if self.replica and not self.replica.is_behind else _LATENCY_S
+        link = Link(self, client, self._random.choice(_SEEDED_LATENCIES_S) if self._random else latency_s)
         self._links.append(link)
+        if scheduler.now() < self._cut_off_until.get(link.process, 0):
+            link.close()
         return link
 
     def _kill(self, process: Process) -> None:
@@ -105,10 +125,19 @@ class Network:
                     self._execute(link, [words])
                     self.survey.record(command, words)
                 self.server.finish_step()
-            elif self.injection.command in commands:
-                at = commands.index(self.injection.command)
+            elif self.to_inject and self.to_inject[0].command in commands:
+                injection = self.to_inject.pop(0)
+                at = commands.index(injection.command)
                 self._forward(link, batch[:at])
-                self._inject(link, batch[at:])
+                self.trace("FAULT %s, %s", injection, injection.command)
+                if injection.fault in FALLBACKS:
+                    self._fall_behind(link, injection)
+                    self._forward_unreplicated(link, commands[at:], batch[at:])
+                else:
+                    self._inject(link, batch[at:], injection)
+                self._begin_survey()
+            elif self.replica and self.replica.is_behind:
+                self._forward_unreplicated(link, commands, batch)
             else:
                 self._forward(link, batch)
 
@@ -126,6 +155,9 @@ class Network:
         self.server.finish_step()
 
     def _execute(self, link: Link, batch: list[Words]) -> None:
+        if batch and (reply := self._reply_about_replica(link, batch[-1])):
+            *batch, _ = batch
+            call_later(reply[0], lambda: link.connection and link.reply(reply[1]))
         self.server.execute(link.connection, batch)
         for words in batch:
             if words[0] == b"BLPOP":
@@ -134,16 +166,52 @@ class Network:
                 for at_ms in range(end_ms, end_ms + 3):
                     scheduler.call_at(at_ms * 1_000, self._check_timeout, link)
 
+    def _reply_about_replica(self, link: Link, words: Words) -> tuple[float, bytes] | None:
+        """Return the delay and the imitated reply for a command about replicas, which is always a write's last."""
+        if words[0] == b"WAIT":
+            return (int(words[2]) / 1_000, b":0\r\n") if link.is_ahead_of_replica else (0, b":1\r\n")
+        if words == [b"INFO", b"replication"] and self._request.replicas:
+            return 0, b"$%d\r\n%b\r\n" % (len(_HAS_REPLICA), _HAS_REPLICA)
+        return None
+
     def _check_timeout(self, link: Link) -> None:
         if link.is_blocked:
             self.server.ping()
             self.server.finish_step()
 
-    def _inject(self, link: Link, batch: list[Words]) -> None:
+    def _fall_behind(self, link: Link, injection: Injection) -> None:
+        self.replica, self.disturbed_until = LaggingReplica(self.server.client, injection), math.inf
+        call_later(LAG_S, self._fail_over, link.process if injection.fault is Fault.FALL_BACK_AWAY else None)
+
+    def _forward_unreplicated(self, link: Link, commands: list[Command], batch: list[Words]) -> None:
+        """Run commands while the replica is behind. If it has missed enough, it takes over just after their replies."""
+        replica, client = self.replica, self.server.client
+        for command, words in zip(commands, batch, strict=True):
+            before = count_changes(client)
+            self._execute(link, [words])
+            if replica.would_miss(command):
+                if has_written := before != count_changes(client):
+                    replica.miss(command)
+                # On a cluster, each primary would get its own `WAIT`, after a dummy write.
+                link.is_ahead_of_replica |= has_written or batch[-1][0] == b"WAIT"
+        self.server.finish_step()
+        if replica.has_missed_enough:
+            call_later(1.5 * link.latency_s, self._fail_over, None)
+
+    def _fail_over(self, to_cut_off: Process | None) -> None:
+        if self.replica.is_behind:
+            self.trace("FAILOVER, which loses %s", ", ".join(map(str, self.replica.missed)))
+            for link in self._links:
+                link.close()
+            self.replica.take_over()
+            self.disturbed_until = scheduler.now() + _AFTERMATH_S
+            if to_cut_off:
+                self._cut_off_until[to_cut_off] = scheduler.now() + _CUT_OFF_S
+                self.disturbed_until += _CUT_OFF_S
+
+    def _inject(self, link: Link, batch: list[Words], injection: Injection) -> None:
         """Apply the fault to the first command. The others were written together with it."""
-        fault = self.injection.fault
-        self.trace("FAULT %s, %s", self.injection, self.injection.command)
-        self.has_injected = True
+        fault = injection.fault
         if fault in (Fault.NO_REPLY, Fault.SILENCE, Fault.AWAY, Fault.DIE_AFTER):
             link.drops_replies = True
             self._forward(link, batch)
@@ -162,25 +230,25 @@ class Network:
                 call_later(_FREEZE_S - 2 * link.latency_s, self._release, link)
             case Fault.SILENCE | Fault.LATE:
                 link.held, link.drops_replies, self.disturbed_until = batch, True, math.inf
-                link.on_client_close = lambda: call_later(_LATE_S, self._end_silence, link)
+                link.on_client_close = lambda: call_later(_LATE_S, self._end_silence, link, fault)
             case Fault.OOM:
                 self.server.client.execute("CONFIG", "SET", "maxmemory", 1)
                 self._forward(link, batch[:1])
                 self.server.client.execute("CONFIG", "SET", "maxmemory", 0)
                 self._forward(link, batch[1:])
             case Fault.READONLY | Fault.LOADING:
-                self._refuse(link, batch)
+                self._refuse(link, batch, fault)
             case Fault.ID_WAITING | Fault.ID_COMPLETED:
-                store_other_job(self.server.client, *self.injection.taken, fault.removeprefix("id_"))
-                self.other_job = job_contents(self.server.client, *self.injection.taken)
+                store_other_job(self.server.client, *injection.taken, fault.removeprefix("id_"))
+                self.other_job = job_contents(self.server.client, *injection.taken)
                 self._forward(link, batch)
 
-    def _refuse(self, link: Link, batch: list[Words]) -> None:
+    def _refuse(self, link: Link, batch: list[Words], fault: Fault) -> None:
         for words in batch:
             flags = flags_of(self.server.client, words)
-            if self.injection.fault is Fault.READONLY and "write" in flags:
+            if fault is Fault.READONLY and "write" in flags:
                 link.reply(_READONLY)
-            elif self.injection.fault is Fault.LOADING and "loading" not in flags:
+            elif fault is Fault.LOADING and "loading" not in flags:
                 link.reply(_LOADING)
             else:
                 self._forward(link, [words])
@@ -193,8 +261,8 @@ class Network:
         held, link.held = link.held, None
         self.receive(link, held)
 
-    def _end_silence(self, link: Link) -> None:
-        if self.injection.fault is Fault.LATE:
+    def _end_silence(self, link: Link, fault: Fault) -> None:
+        if fault is Fault.LATE:
             self._release(link)
         link.close()
         self.disturbed_until = scheduler.now() + _AFTERMATH_S
