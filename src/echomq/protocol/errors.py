@@ -240,6 +240,7 @@ _CLASSES: dict[str, type[ServerError]] = {
 
 _ADVICE: dict[str, str] = {
     "token mismatch": "the job has since been claimed again, and the worker that now holds it will record its outcome",
+    "write lost": "the server has lost what this run recorded earlier, as in a failover: let the job start again",
     "job gone": "the job no longer exists: it was completed or removed",
     "not active": "the job is not active: its lease expired, or another client changed its state",
     "not scheduled": "the job is not scheduled for later",
