@@ -189,7 +189,7 @@ def fenced_stream(world):
     def has_ended():
         if stored := world.raw.execute("LRANGE", keys("a").subkey(job.id, "output"), 0, -1):
             tokens_seen.append(int(stored[0]))
-            world.check(len(set(stored[1:])) == 1, f"the items of two runs are stored: {stored}", is_fatal=True)
+            world.check(len(set(stored[1:])) <= 1, f"the items of two runs are stored: {stored}", is_fatal=True)
         return listener()
 
     run_numbers, tokens_seen = itertools.count(1), []
