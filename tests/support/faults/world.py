@@ -22,7 +22,9 @@ from support.faults.simulation.replica import LaggingReplica
 from support.faults.simulation.stepped_server import SteppedServer
 from support.invariants import queues_on
 
-_STUCK_S = 180
+_STUCK_S = 120
+_RECOVERY_S = 60
+"""The extra time for a run that must recover from two faults, or wait for the audit after a failover."""
 _RECHECK_S = 20
 """Stands for the 15 minutes after which a `gather` checks its children, which would take long to simulate."""
 _AUDIT_AFTER_S = 60
@@ -143,7 +145,7 @@ class World:
     def until(self, condition: Callable[[], object], problem: str, every_s: float = 0.05) -> None:
         began = scheduler.now()
         while not condition():
-            if (waited_s := scheduler.now() - began) > _STUCK_S:
+            if (waited_s := scheduler.now() - began) > _STUCK_S + _RECOVERY_S * bool(self.failover or self._faults[1:]):
                 raise _StuckError("; ".join([problem, *leftovers.unfinished(self.raw, self._taken)[:3]]))
             scheduler.wait(min(2.0, max(every_s, waited_s / 10)))
             self._recover_from_failover()
