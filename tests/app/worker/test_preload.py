@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import os
+import re
 import signal
 import threading
 from collections.abc import Iterator
@@ -97,6 +98,7 @@ def test_app_is_imported_once_for_workers_job_processes_and_their_replacements(
     assert template_of(worker) not in pids(tmp_path / "exited")
     assert not psutil.pid_exists(template_of(worker))
     assert "threads" not in worker.log
+    assert "connections" not in worker.log
 
 
 @pytest.mark.slow
@@ -113,7 +115,9 @@ def draw() -> None:
     note("environment", ("REMOVED" in os.environ) + 2 * ("ADDED" in os.environ))
     os.environ["ADDED"] = os.environ.pop("REMOVED", "")
 """
-    assert start("--pool=2", "--warm", "--burst", more=more).wait() == 0
+    worker = start("--pool=2", "--warm", "--burst", more=more)
+    assert worker.wait() == 0
+    assert "threads" not in worker.log, "the threads of NumPy's OpenBLAS end at a fork"
     assert sorted(number for number, _ in noted(tmp_path / "started")) == [0, 0, 1]
     assert [number for number, _ in noted(tmp_path / "environment")] == [1, 2, 2]
     assert len({number for number, _ in noted(tmp_path / "drawn")}) == 3
@@ -189,6 +193,83 @@ def read() -> None:
 """
     assert start("--pool=1", "--warm", "--burst", more=more).wait() == 0
     assert [count for count, _ in noted(tmp_path / "received")] == [1, 0]
+
+
+@pytest.mark.slow
+def test_forks_lose_only_connections_to_named_sockets_and_one_warning_names_those(start: Start, tmp_path: Path) -> None:
+    more = """
+import socket
+name = f"\\0{os.environ['QUEUE']}-{os.getpid()}"
+
+def connect(name, kind=socket.SOCK_STREAM):
+    listener, client = socket.socket(socket.AF_UNIX, kind), socket.socket(socket.AF_UNIX, kind)
+    listener.bind(name)
+    kind == socket.SOCK_DGRAM or listener.listen()
+    client.connect(name)
+    return client, listener
+
+sockets = {
+    "database": connect("database.sock"),
+    "abstract": connect(name),
+    "datagram": connect("syslog.sock", socket.SOCK_DGRAM),
+    "pair": socket.socketpair(),
+    "stream": connect("journal.sock"),
+}
+os.dup2(sockets["stream"][0].fileno(), 1)
+asyncio.run(mq.queue(os.environ["QUEUE"]).ainfo())
+
+@mq.on_startup
+def write() -> None:
+    for what, (client, _) in sockets.items():
+        try:
+            note(what, client.send(b"x"))
+        except BrokenPipeError:
+            note(what, 0)
+"""
+    worker = start("--pool=1", "--warm", "--burst", more=more)
+    assert worker.wait() == 0
+    kinds = ("database", "abstract", "datagram", "pair", "stream")
+    sent = {what: [count for count, _ in noted(tmp_path / what)] for what in kinds}
+    assert sent == {"database": [1, 0], "abstract": [1, 0], "datagram": [1, 1], "pair": [1, 1], "stream": [1, 1]}
+    (warning,) = (line for line in worker.log.splitlines() if "WARNING" in line)
+    assert re.search(r"left open: @[\w-]+, database\.sock\. ", warning)
+
+
+def test_no_job_gets_another_jobs_row_after_a_query_at_import_over_a_unix_socket(
+    start: Start, mq: EchoMQ, postgres: Database
+) -> None:
+    more = f"""
+import sqlalchemy as sa
+engine = sa.create_engine({postgres.url!r}, pool_pre_ping=True)
+engine.connect().close()
+
+@mq.job(name="select", process=True, max_attempts=1)
+def select(number: int) -> list:
+    with engine.connect() as db:
+        return [*db.execute(sa.text(f"select {{number}}, pg_backend_pid()")).one(), os.getpid()]
+"""
+    jobs = mq.enqueue_many(mq.remote("select").s(number) for number in range(20))
+    worker = start("--pool=2", "--warm", "--burst", more=more)
+    assert worker.wait() == 0
+    numbers, backends, processes = zip(*(job.get(0) for job in jobs), strict=True)
+    assert numbers == tuple(range(20))
+    assert len({*backends}) == len({*processes})
+    assert f"{postgres.postgres.folder}/.s.PGSQL" in worker.log
+
+
+@pytest.mark.slow
+def test_warning_names_the_imports_native_and_python_threads(start: Start) -> None:
+    more = """
+import ctypes, threading
+libc, thread = ctypes.CDLL(None), ctypes.c_void_p()
+libc.pthread_create(ctypes.byref(thread), None, libc.pause, None)
+libc.pthread_setname_np(thread, b"compute (0)")
+threading.Thread(target=time.sleep, args=(600,), name="poller", daemon=True).start()
+"""
+    worker = start("--burst", more=more)
+    assert worker.wait() == 0
+    (warning,) = (line for line in worker.log.splitlines() if "WARNING" in line)
+    assert all(words in warning for words in (": poller, compute (0) (native). ", "Polars", "OpenMP"))
 
 
 @pytest.mark.slow
@@ -355,12 +436,12 @@ def receiver() -> Iterator[tuple[int, list[str]]]:
 
 
 @pytest.mark.slow
-def test_sentry_and_opentelemetry_report_from_every_fork_and_a_warning_names_their_threads(
+def test_sentry_and_opentelemetry_report_from_every_fork_and_no_warning_names_their_threads(
     start: Start, mq: EchoMQ, receiver: tuple[int, list[str]], tmp_path: Path
 ) -> None:
     port, bodies = receiver
     more = f"""
-import sentry_sdk
+import sentry_sdk.logger
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor, ConsoleSpanExporter
@@ -369,6 +450,7 @@ from echomq.sentry import Sentry
 
 sentry_sdk.init("http://key@127.0.0.1:{port}/1", shutdown_timeout=60, auto_enabling_integrations=False)
 sentry_sdk.capture_message("at import")
+sentry_sdk.logger.info("at import")
 provider = TracerProvider()
 exporter = ConsoleSpanExporter(out=open(here / "spans", "a"))
 provider.add_span_processor(BatchSpanProcessor(exporter, schedule_delay_millis=10))
@@ -392,7 +474,7 @@ mq.job(name="fails_apart", max_attempts=1, process=True)(fail)
     assert len(texts) == 4
     assert all(text in "".join(bodies) for text in texts)
     wait_until(lambda: all(text in (tmp_path / "spans").read_text() for text in texts), what="the spans")
-    assert worker.log.count("forked processes lack the threads that the app's import has started: Otel") == 1
+    assert "forked processes lack the threads" not in worker.log
 
 
 @pytest.mark.slow

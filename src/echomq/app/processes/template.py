@@ -22,6 +22,7 @@ from echomq.identity.forks import on_fork
 log: Final = logging.getLogger("echomq.worker")
 
 MESSAGE_BYTES: Final = 32
+REPORT_BYTES: Final = 4_096
 _ANSWER_S: Final = 10.0
 """How long to wait for the template to fork or to exit."""
 _POLL_S: Final = 0.05
@@ -36,6 +37,12 @@ class Template:
         self._requests, self._pid = requests, pid
         # The template exits when every copy of this socket is closed, so a job's fork must not keep one.
         on_fork(self, Template._forget)
+
+    def dropped_connections(self) -> str:
+        """Wait for the template's only report: the addresses of the connections that it has dropped, or ""."""
+        with suppress(OSError):  # a template that is slow or has died is noticed at the first fork
+            return os.fsdecode(self._requests.recv(REPORT_BYTES)).strip()
+        return ""
 
     def fork(self, death_signal: signal.Signals, fds: Sequence[int]) -> ForkedProcess | None:
         """Return a new child that has copies of `fds`, or None if the template has ended. Raises `OSError`."""
@@ -61,7 +68,8 @@ class Template:
             try:
                 with suppress(ConnectionError):
                     self._requests.shutdown(socket.SHUT_WR)
-                    self._requests.recv(1)  # returns when the template exits
+                    while self._requests.recv(REPORT_BYTES):  # returns nothing when the template exits
+                        pass
             except TimeoutError:
                 os.kill(self._pid, signal.SIGKILL)
             with suppress(ChildProcessError):  # the app may have reaped it

@@ -21,7 +21,8 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from echomq._system import system
-from echomq.app.processes.template import MESSAGE_BYTES, Template, kill_group
+from echomq.app.processes.inherited_connections import InheritedConnections
+from echomq.app.processes.template import MESSAGE_BYTES, REPORT_BYTES, Template, kill_group
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -71,9 +72,11 @@ class _TemplateLoop:
         self._pid = os.getpid()
         self._children: dict[int, _Child] = {}
         os.setpgid(0, 0)
+        self._connections = InheritedConnections()
         with Path(os.devnull).open("rb") as devnull:
             os.dup2(devnull.fileno(), 0)
-        _drop_tcp_connections()
+        # EchoMQ has closed its own connections at the fork, so these are the app's.
+        inbox.send(os.fsencode(", ".join(sorted(set(self._connections.drop()))))[: REPORT_BYTES - 1] + b"\n")
         self._exits, self._wakeup = socket.socketpair()
         self._wakeup.setblocking(False)
         signal.set_wakeup_fd(self._wakeup.fileno(), warn_on_full_buffer=False)
@@ -148,7 +151,7 @@ class _TemplateLoop:
         for end in (*self._sockets(), self._wakeup):
             end.close()
         os.close(status)
-        _drop_tcp_connections()  # a library's thread in the template may have connected again
+        self._connections.drop()  # a library's thread in the template may have connected again
         signal.pthread_sigmask(signal.SIG_SETMASK, self._mask)
         if (numpy_random := sys.modules.get("numpy.random")) is not None:
             numpy_random.seed()  # after a fork, Python reseeds only the generator of `random`
@@ -157,34 +160,6 @@ class _TemplateLoop:
 
 def _wake_only(*_: object) -> None:
     """Do nothing. A signal reaches the wakeup descriptor only if it has a handler."""
-
-
-def _drop_tcp_connections() -> None:
-    """Make the TCP connections that this process has inherited look closed by their peers. The parent's stay open.
-
-    Processes that shared a connection would read each other's replies. An HTTP client, such as that of Sentry or
-    OpenTelemetry, reconnects instead, and other clients fail with a clear error.
-    """
-    timeout = socket.getdefaulttimeout()
-    socket.setdefaulttimeout(None)  # otherwise wrapping a descriptor would make it non-blocking, in the parent too
-    closed, peer = socket.socketpair()
-    peer.close()
-    with closed:
-        for fd in (int(path.name) for path in Path("/proc/self/fd").iterdir()):
-            if fd > 2 and _is_tcp_connection(fd):
-                os.dup2(closed.fileno(), fd, inheritable=False)
-    socket.setdefaulttimeout(timeout)
-
-
-def _is_tcp_connection(fd: int) -> bool:
-    try:
-        end = socket.socket(fileno=fd)
-    except OSError:
-        return False
-    try:
-        return end.proto == socket.IPPROTO_TCP and not end.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
-    finally:
-        end.detach()
 
 
 def _exit_after(main: Callable[[], int]) -> NoReturn:
