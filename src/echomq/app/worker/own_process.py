@@ -209,17 +209,18 @@ def run_exit_functions() -> None:
     atexit._run_exitfuncs()  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (it has no public twin)
 
 
+def leftover_threads() -> str:
+    """Return the names of the threads that Python waits for before it exits, or "" if there are none."""
+    main = threading.main_thread()
+    return ", ".join(thread.name for thread in threading.enumerate() if not thread.daemon and thread is not main)
+
+
 def limit_wait_for_threads() -> None:
     """Limit how long threads that jobs left running can delay the `atexit` functions when the process exits."""
 
     def exit_despite_threads() -> None:
-        names = [
-            thread.name
-            for thread in threading.enumerate()
-            if not thread.daemon and thread is not threading.main_thread()
-        ]
-        if names:
-            log.warning("process %d is exiting without waiting for these threads: %s", os.getpid(), ", ".join(names))
+        if names := leftover_threads():
+            log.warning("process %d is exiting without waiting for these threads: %s", os.getpid(), names)
             run_exit_functions()
             end_process()
 
@@ -239,16 +240,18 @@ def _do_not_wait_for_children() -> None:
 
     Otherwise the `atexit` function of `multiprocessing` would wait for them, with no job left to stop them.
     """
-
-    def terminate() -> None:
-        for child in sys.modules["multiprocessing"].active_children():
-            if not child.daemon:
-                log.warning("terminating process %d (%s), because its parent is exiting", child.pid, child.name)
-                child.terminate()
-
     if (util := sys.modules.get("multiprocessing.util")) is not None:
         # Runs just before multiprocessing waits for its children, and so after the app's `atexit` functions.
-        util.Finalize(None, terminate, exitpriority=0)
+        util.Finalize(None, terminate_children, exitpriority=0)
+
+
+def terminate_children() -> None:
+    """Terminate the non-daemon `multiprocessing` children."""
+    multiprocessing = sys.modules.get("multiprocessing")
+    for child in () if multiprocessing is None else multiprocessing.active_children():
+        if not child.daemon:
+            log.warning("terminating process %d (%s), because its parent is exiting", child.pid, child.name)
+            child.terminate()
 
 
 def end_process(code: int = 0, last: Callable[[], None] | None = None) -> NoReturn:

@@ -13,7 +13,7 @@ from echomq._system import system
 from echomq.app.execution.host import Host
 from echomq.app.execution.job_log import JobLog
 from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
-from echomq.app.worker import own_process
+from echomq.app.worker import exit_watch, own_process
 from echomq.app.worker.own_process import call_after, log
 from echomq.app.worker.process_end import ProcessEnd
 from echomq.app.worker.recycling import Restart
@@ -84,6 +84,11 @@ class ProcessOwner:
         running = host.in_threads or abandoned_tasks.still_running(runner.get_loop())
         cannot_wait = self._due_restart() is not None or (self._is_dedicated() and stopping.at_once.is_set())
         if not (running or cannot_wait or self._was_cut_short or host.lifespan.stuck):
+            # Start watching first, because closing the runner waits for the threads of its executor.
+            if self._may_end_process():
+                exit_watch.name_leftover_threads()
+            if self._worker.supervised and self._worker.worn is not None:
+                exit_watch.limit_exit(self.end_s)
             runner.close()
             if self._worker.standalone:
                 self._signals.ignore_duplicates_at_exit()

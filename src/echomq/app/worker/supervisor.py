@@ -29,8 +29,9 @@ from echomq.app.processes.process_link import ChildProcess, LinkClosedError, Pro
 from echomq.app.times import Seconds, nonnegative_ms
 from echomq.app.worker.concurrency_option import CONCURRENCY, slot_range
 from echomq.app.worker.cpus import usable_cpus
+from echomq.app.worker.exit_watch import limit_exit
 from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, unguarded_line
-from echomq.app.worker.own_process import MARGIN_S, leave_pid_1
+from echomq.app.worker.own_process import MARGIN_S, leave_pid_1, leftover_threads
 from echomq.app.worker.reload import watch
 from echomq.app.worker.signals import ignore_stop_signals, supervisor_signals
 from echomq.app.worker.worker import GRACE, Worker, WorkerOptionsDict
@@ -444,6 +445,7 @@ def run_supervised(
     except EchoMQError as error:
         code = 2 if isinstance(error, InvalidInputError) else 1
         link.send("refused", str(error), code)
+        limit_exit(listener.grace_s + MARGIN_S, code)
         return code
     ignore_stop_signals()  # so that a signal can't interrupt the `atexit` functions
     return 0
@@ -455,7 +457,7 @@ class _SupervisorListener(threading.Thread):
     def __init__(self, link: ProcessLink, grace: Seconds) -> None:
         super().__init__(name="echomq supervisor", daemon=True)
         self._link = link
-        self._grace_s = min(nonnegative_ms("grace", grace) / 1_000, _MAX_GRACE_S)
+        self.grace_s = min(nonnegative_ms("grace", grace) / 1_000, _MAX_GRACE_S)
         self.worker: Worker | None = None
 
     def run(self) -> None:
@@ -468,7 +470,7 @@ class _SupervisorListener(threading.Thread):
                 self.worker.internal_limit_grace(*grace_s)
             self._stop_worker(at_once=kind == "now")
         self._stop_worker(at_once=False)
-        threading.Event().wait(self._grace_s + MARGIN_S)
+        threading.Event().wait(self.grace_s + MARGIN_S)
         self._stop_worker(at_once=True)
         threading.Event().wait(_OVERDUE_S)
         os._exit(1)
@@ -480,7 +482,8 @@ class _SupervisorListener(threading.Thread):
             os._exit(0)  # no job is active yet
         if at_once:
             log.warning(
-                "process %d was told to stop at once, and is exiting without waiting for its atexit functions",
+                "process %d was told to stop at once, and is exiting without waiting for %s",
                 os.getpid(),
+                f"these threads: {names}" if (names := leftover_threads()) else "its atexit functions",
             )
             os._exit(0)

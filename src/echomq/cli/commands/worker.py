@@ -106,7 +106,7 @@ def worker(
     ] = False,
     max_jobs: Annotated[
         int | None,
-        typer.Option(parser=integer(1), metavar="N", help="Replace a worker process once it has claimed N jobs."),
+        typer.Option(parser=integer(1), metavar="N", help="Replace a worker process after N jobs."),
     ] = None,
     max_rss: Annotated[
         int | None,
@@ -166,8 +166,9 @@ def worker(
     If every slot is held by a function that is still running after its timeout, the worker restarts itself with the
     same process id.
 
-    With --processes, --max-jobs, --max-rss or --reload, a supervisor forwards signals to the workers and restarts any
-    that die, with backoff. SIGHUP replaces the workers one at a time.
+    With --processes above 1, --max-jobs, --max-rss or --reload, a supervisor forwards signals to the workers and
+    restarts any that die, with backoff. SIGHUP then replaces the workers one at a time. Without a supervisor, SIGHUP
+    stops the worker.
 
     Exit codes: 0 stopped (even while connecting) or burst finished; 1 the server refused the worker, the server is
     unreachable with --burst (otherwise the worker waits for it), the first load failed with --warm, or a worker had to
