@@ -443,7 +443,10 @@ class Connector:
 
     def _take_backlog(self, taken: list[BacklogItem]) -> list[BlockingCall]:
         while self._backlog:
-            taken.append(self._backlog.popleft())
+            try:
+                taken.append(self._backlog.popleft())
+            except IndexError:  # a thread whose call has timed out has just removed the last item
+                break
         return [entry for entry, _ in taken]
 
     def _exchange(self, connection: BlockingConnection, entries: list[BlockingCall], seconds: float | None) -> None:
