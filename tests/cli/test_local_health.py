@@ -9,7 +9,9 @@ from typing import Any
 
 import pytest
 
-from echomq.protocol.verbs import workers
+from echomq.protocol import claim_time
+from echomq.protocol.replies import Claimed
+from echomq.protocol.verbs import declined, workers
 
 
 def beat(shop: Any, name: str, ago_ms: int = 0, **info: object) -> None:
@@ -40,6 +42,24 @@ def test_here_flag_reports_a_backlog_as_unhealthy_only_if_the_worker_is_idle(
     assert run_cli("health", "--here").code == 0
     assert run_cli("health", "--here", "--late", "0").code == 4
     shop.hold()
+    assert run_cli("health", "--here", "--late", "0").code == 0
+
+
+def test_declined_job_counts_as_waiting_but_is_not_blamed_on_an_idle_worker(
+    run_cli: Any, shop: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("echomq.cli.local_health.SECOND_LOOK_S", 0)
+    job_id, _ = shop.hold()
+    shop.wait_until_aged(job_id)
+    options = {"name": "new", "digest": "", "delay_ms": 3_600_000, "spacing_ms": 0, "in_order": False}
+    call = declined.decline(shop.queue, Claimed(job_id, b"", 1, 0, 0), first_due_ms=1, **options)
+    shop.run(claim_time.for_put_off(call, 0, refund=False))
+    assert run_cli("health").code == 3
+    beat(shop, "w")
+    assert "healthy, 1 job waiting, the oldest " in run_cli("health").lines[0]
+    assert "1 declined" in " ".join(run_cli("queues", shop.queue).lines)
+    assert run_cli("health", "--here", "--late", "0").code == 0
+    assert shop.run(declined.recall(shop.queue, [":new"], 1)) == 1
     assert run_cli("health", "--here", "--late", "0").code == 0
 
 

@@ -49,6 +49,7 @@ _OF_QUEUE: list[tuple[str, str, bool]] = [
     ("flow:(held|backup|parents)", "zset", False),
     ("flow:(parts|backup):[0-9a-f]{32}", "hash", False),
     ("copying", "string", False),
+    ("declined:turn", "string", True),
     ("declined(:.+)?", "zset", True),
     ("owed", "list", False),
     ("stream:.+", "stream", False),

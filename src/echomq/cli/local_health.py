@@ -11,6 +11,7 @@ from typing import Final
 from echomq.app.inspect.queues import overviews
 from echomq.app.inspect.workers import WorkerInfo, process_exists, workers
 from echomq.identity.times import MS
+from echomq.protocol.verbs.declined import was_declined
 from echomq.wire import Connector
 
 SECOND_LOOK_S: Final = 2.0
@@ -47,16 +48,18 @@ def local_workers(conn: Connector, queues: Sequence[str], *, live_ms: int, late_
 def _neglected_jobs(conn: Connector, live: Sequence[WorkerInfo], late_ms: int) -> set[tuple[str, str, str]]:
     """Find overdue jobs that an idle worker could claim, and return them as (worker name, queue, job id).
 
-    A worker only counts as idle if none of its queues has an active job.
+    A worker only counts as idle if none of its queues has an active job. A job that some worker has declined is
+    ignored, because it keeps its due time while workers claim it again and again.
     """
     idle = [worker for worker in live if not worker.in_hand]
     found, _ = conn.run(overviews(sorted({queue for worker in idle for queue in worker.queues})))
     busy = {overview.queue for overview in found if overview.seen.active}
-    late = {
-        overview.queue: overview.oldest
-        for overview in found
-        if overview.oldest and (overview.oldest_age_ms or 0) > late_ms
-    }
+    late: dict[str, str] = {}
+    for overview in found:
+        backlog = overview.claimable_backlog
+        is_late = backlog is not None and (overview.age_ms(backlog) or 0) > late_ms
+        if is_late and backlog and backlog.oldest and not conn.run(was_declined(overview.queue, backlog.oldest)):
+            late[overview.queue] = backlog.oldest
     return {
         (worker.name, queue, late[queue])
         for worker in idle

@@ -47,6 +47,8 @@ def notes(overview: QueueOverview) -> str:
     seen = overview.seen
     parts = ["paused"] if seen.paused else []
     parts += blocked_notes(overview)
+    if overview.declined.scheduled:
+        parts.append(f"{overview.declined.scheduled:,} declined and waiting for another worker")
     if seen.awaiting_children:
         parts.append(f"{seen.awaiting_children:,} awaiting children")
     if overview.estimated:

@@ -48,6 +48,7 @@ QUEUE_KEYS = (
     "flow:parents",
     "owed",
     "declined",
+    "declined:turn",
     "workers",
     "workers:info",
 )

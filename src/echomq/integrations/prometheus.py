@@ -37,7 +37,12 @@ _Family: TypeAlias = type[GaugeMetricFamily | CounterMetricFamily]
 
 _BY_QUEUE: Final[tuple[tuple[_Family, str, str, Callable[[QueueOverview], float]], ...]] = (
     (GaugeMetricFamily, "claimable_jobs", "Pending jobs that may start now.", lambda q: q.claimable),
-    (GaugeMetricFamily, "demand_jobs", "Jobs that need a worker: active, claimable or due.", lambda q: q.demand),
+    (
+        GaugeMetricFamily,
+        "demand_jobs",
+        "Jobs that need a worker: active, claimable, declined or due.",
+        lambda q: q.demand,
+    ),
     (
         GaugeMetricFamily,
         "blocked_lane_seconds",
@@ -47,7 +52,7 @@ _BY_QUEUE: Final[tuple[tuple[_Family, str, str, Callable[[QueueOverview], float]
     (
         GaugeMetricFamily,
         "oldest_age_seconds",
-        "How long ago the oldest claimable job became due.",
+        "How long ago the oldest claimable or declined job became due.",
         lambda q: (q.oldest_age_ms or 0) / 1e3,
     ),
     (GaugeMetricFamily, "late_seconds", "How long scheduled work has been overdue.", lambda q: q.late_ms / 1e3),

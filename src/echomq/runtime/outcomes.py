@@ -113,9 +113,10 @@ class Declined(Later):
 
     name: str = ""
     digest: str = ""
-    """The worker's digest of its signatures and codecs, if no worker with that digest can run the job."""
+    """The digest to record in the job, by which other workers know that this version cannot run it."""
     spacing_ms: int = 0
     """If another live worker can run the job, how much each job that already waits for it adds to the delay."""
+    first_due_ms: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

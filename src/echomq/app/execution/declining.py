@@ -9,20 +9,21 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from time import monotonic
 from typing import Final, TypeAlias
 
 from echomq.app.app import App
 from echomq.app.execution.unknown_jobs import UnknownJobs, where_to_list_modules
+from echomq.app.payload.encoding import decode, first_due_ms
 from echomq.identity.errors import EchoMQError
 from echomq.identity.once import Once
 from echomq.identity.text import counted, cut
 from echomq.protocol.limits import MAX_NAME
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import declined
-from echomq.protocol.verbs.declined import Lack, WorkerSearch
-from echomq.protocol.views.queue_view import LIVE_MS
+from echomq.protocol.verbs.declined import SHORT_DIGEST, Lack, WorkerSearch
+from echomq.protocol.views.queue_view import LIVE_MS, minted_ms
 from echomq.runtime.maintenance.heartbeat import DeclaringWorker
 from echomq.runtime.outcomes import Bury, Declined, Outcome
 
@@ -50,27 +51,38 @@ async def outcome_of(refusal: Refusal) -> Outcome:
     return refusal if isinstance(refusal, Outcome) else await refusal
 
 
-class Declining:
-    """Declines the jobs that a worker cannot run."""
+def _first_due_ms(claimed: Claimed) -> int | None:
+    """Return when a job began to wait, unless it has been delayed since. A job is never due before it was sent."""
+    if (sent_ms := minted_ms(claimed.id)) is None:
+        return None
+    return max(sent_ms, first_due_ms(claimed.id, decode(claimed.payload)) or 0)
 
-    def __init__(self, mq: App, worker: DeclaringWorker, unknown_jobs: UnknownJobs) -> None:
+
+class Declining:
+    """Declines the jobs that a worker cannot run, and calls `on_job` for each."""
+
+    def __init__(self, mq: App, worker: DeclaringWorker, unknown_jobs: UnknownJobs, on_job: Callable[[], None]) -> None:
         self._mq = mq
         self._worker = worker
         self._unknown_jobs = unknown_jobs
-        self._searches: dict[tuple[str, str, Lack], asyncio.Task[WorkerSearch]] = {}
+        self._on_job = on_job
+        self._searches: dict[tuple[str, str, Lack, str], asyncio.Task[WorkerSearch]] = {}
         self._lines = Counter[tuple[str, bool]]()
         self._log_period_ends = 0.0
         self._advice = Once()
 
     async def decline(self, queue: str, claimed: Claimed, name: str, why: str, *, may_wait: bool) -> Outcome:
         """Return the outcome of a job. Unless it `may_wait`, it is dead at once if no live worker can run it."""
-        name = name[:MAX_NAME]
+        self._on_job()
+        name, due_ms = name[:MAX_NAME], _first_due_ms(claimed)
         lacks = self._worker.lack_for(name) or "signature"
-        digest = self._worker.signatures if lacks == "signature" else ""
+        own_digest = self._worker.digest_for(name)
+        digest = {"signature": own_digest, "name": own_digest[:SHORT_DIGEST], "process": ""}[lacks]
         subject = claimed.id if lacks == "name" else f"{claimed.id} {cut(name)}"
         level = logging.ERROR if lacks == "process" else logging.WARNING
         try:
-            search = await self._search(queue, name, lacks)
+            declined_by = await self._mq.arun(declined.declined_by(queue, claimed.id)) if claimed.attempts > 1 else ""
+            search = await self._search(queue, name, lacks, declined_by)
             wait_ms = None if search.is_found or not may_wait else await self._wait_ms(queue, claimed)
         except EchoMQError as error:  # if in doubt, keep the job
             if self._may_log(name, is_found=False):
@@ -81,13 +93,13 @@ class Declining:
                     why,
                     error,
                 )
-            return Declined(_DELAY_MS, True, name, digest)
+            return Declined(_DELAY_MS, True, name, digest, 0, due_ms)
         if search.is_found:
             self._unknown_jobs.forget(claimed.id)
             if self._may_log(name, is_found=True):
                 log.log(level, "%s: %s; such jobs are left to another live worker", subject, why)
             spacing_ms = _SPACING_MS if search.recalls else _SPACING_WITHOUT_RECALL_MS
-            return Declined(_DELAY_MS, True, name, digest, spacing_ms)
+            return Declined(_DELAY_MS, True, name, digest, spacing_ms, due_ms)
         if may_wait:
             self._advise(name, lacks)
         if wait_ms is None:
@@ -98,7 +110,7 @@ class Declining:
                 "then"
             )
             log.log(level, message, subject, why, wait_ms, self._unknown_jobs.left_s(claimed.id))
-        return Declined(wait_ms, True, name, digest)
+        return Declined(wait_ms, True, name, digest, 0, due_ms)
 
     def _advise(self, name: str, lacks: Lack) -> None:
         """Log the usual remedy when no live worker can run a job. The job's stored error must keep its wording."""
@@ -123,9 +135,9 @@ class Declining:
         last_runnable = await self._mq.arun(declined.last_runnable(queue, claimed.id)) if is_over else 0
         return self._unknown_jobs.wait_ms(claimed.id, claimed.attempts, last_runnable)
 
-    async def _search(self, queue: str, name: str, lacks: Lack) -> WorkerSearch:
+    async def _search(self, queue: str, name: str, lacks: Lack, declined_by: str) -> WorkerSearch:
         """Look for a worker that can run the job. The jobs of a backlog share one search."""
-        key: tuple[str, str, Lack] = (queue, name, lacks)
+        key: tuple[str, str, Lack, str] = (queue, name, lacks, declined_by)
         worker = self._worker
 
         def forget_later(task: asyncio.Task[WorkerSearch]) -> None:
@@ -133,8 +145,9 @@ class Declining:
             task.get_loop().call_later(max(_SEARCH_S, workers * _SEARCH_PER_WORKER_S), self._searches.pop, key)
 
         if key not in self._searches:
+            digest = worker.digest_for(name)
             call = declined.find_capable_worker(
-                queue, name, worker=worker.name, digest=worker.signatures, lacks=lacks, live_ms=LIVE_MS
+                queue, name, worker=worker.name, digest=digest, lacks=lacks, live_ms=LIVE_MS, declined_by=declined_by
             )
             self._searches[key] = asyncio.create_task(self._mq.arun(call))
             self._searches[key].add_done_callback(forget_later)

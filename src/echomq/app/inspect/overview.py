@@ -17,8 +17,9 @@ from echomq.app.payload.encoding import Envelope, decode, name_in
 from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
-from echomq.protocol.views import blocked_schedules, failing_jobs, lane_view, queue_view
+from echomq.protocol.views import blocked_schedules, declined_view, failing_jobs, lane_view, queue_view
 from echomq.protocol.views.blocked_schedules import BlockedSchedule
+from echomq.protocol.views.declined_view import NO_DECLINED_JOBS, DeclinedJobs
 from echomq.protocol.views.failing_jobs import FailingJobs
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.lane_view import LaneSample, LaneView
@@ -128,6 +129,7 @@ class QueueOverview:
     """Whether the queue's server is too full to accept a job. `overview` does not set this; its caller does."""
     trouble: str | None = None
     blocked_schedules: tuple[BlockedSchedule, ...] = ()
+    declined: DeclinedJobs = NO_DECLINED_JOBS
 
     @property
     def pending_in_lanes(self) -> int:
@@ -143,14 +145,19 @@ class QueueOverview:
         return self.seen.pending + self.pending_in_lanes
 
     @property
+    def waiting(self) -> int:
+        """The number of pending and declined jobs."""
+        return self.pending + self.declined.scheduled
+
+    @property
     def servable(self) -> int:
-        """How many jobs could be claimed now, ignoring the queue's pause, concurrency limit and rate limit."""
-        return self.seen.pending + sum(backlog.servable for backlog in self.in_lanes)
+        """How many pending or declined jobs could start now, ignoring the queue's own pause and limits."""
+        return self.seen.pending + sum(backlog.servable for backlog in self.in_lanes) + self.declined.servable
 
     @property
     def claimable(self) -> int:
-        """How many jobs can be claimed now."""
-        return min([self.servable, *room(self.seen).values()])
+        """How many pending jobs can be claimed now."""
+        return min([self.servable - self.declined.servable, *room(self.seen).values()])
 
     @property
     def demand(self) -> int:
@@ -202,14 +209,27 @@ class QueueOverview:
         return [backlog for backlog in (self._open, *self.in_lanes) if backlog.why and backlog.jobs]
 
     @property
+    def claimable_backlog(self) -> Backlog | None:
+        """The pending jobs that no pause or limit holds back, if there are any."""
+        return self._open if self.claimable else None
+
+    @property
+    def _longest_waiting(self) -> Backlog | None:
+        """The claimable jobs or the declined jobs that could start, whichever have been due for longer."""
+        backlogs, declined = [self.claimable_backlog], self.declined
+        if declined.servable and not queue_holds(self.seen):
+            backlogs.append(Backlog(None, declined.servable, declined.oldest, declined.due_ms))
+        return min(filter(None, backlogs), key=lambda backlog: backlog.due_ms or self.seen.now_ms, default=None)
+
+    @property
     def oldest(self) -> str | None:
-        """The id of the oldest claimable job, or None if nothing can be claimed."""
-        return self._open.oldest if self.claimable else None
+        """The id of the oldest job that could start, or None if there is no such job."""
+        return None if (backlog := self._longest_waiting) is None else backlog.oldest
 
     @property
     def oldest_age_ms(self) -> int | None:
-        """How long ago the oldest claimable job was due."""
-        return self.age_ms(self._open) if self.claimable else None
+        """How long ago the oldest job that could start was due."""
+        return None if (backlog := self._longest_waiting) is None else self.age_ms(backlog)
 
     def age_ms(self, backlog: Backlog) -> int | None:
         """Return how long a backlog's oldest job has been due, by the server's clock. None if its id is invalid."""
@@ -304,5 +324,8 @@ def overview(queue: str, *, seen: QueueView | None = None, sample: int | None = 
     in_lanes = yield from together(_backlog(queue, lane_sample) for lane_sample in samples)
     failing = yield from failing_jobs.summary(queue, found, (backlog.due_ms for backlog in in_lanes))
     blocked = (yield blocked_schedules.read(queue)) if found.blocked_entries and not found.paused else ()
-    result = QueueOverview(queue, found, tuple(in_lanes), estimated, failing, blocked_schedules=blocked)
+    declined = (yield declined_view.read(queue)) if found.declined_lists else NO_DECLINED_JOBS
+    result = QueueOverview(
+        queue, found, tuple(in_lanes), estimated, failing, blocked_schedules=blocked, declined=declined
+    )
     return replace(result, trouble=(yield from trouble_in(queue, found, failing, result.behind_retries)))

@@ -134,6 +134,7 @@ def _is_alias_of_known(name: str, known: Iterable[str]) -> bool:
     """Whether `name` may refer to a known job whose module was imported under another path.
 
     An example is `app.tasks.send` for `tasks.send`. Workers don't report such alternative names in their heartbeats.
+    The same rule is in `find_capable_worker.lua`.
     """
     pairs = ((name, other) if len(name) < len(other) else (other, name) for other in known)
     return any("." in short and long.endswith(f".{short}") for short, long in pairs)

@@ -164,7 +164,11 @@ class JobProcess:
             self.jobs += 1
             self.job = claimed.id
             self._send("run", queue, tuple(claimed))
-        return await self._outcome(on_extend)
+        outcome = await self._outcome(on_extend)
+        self.jobs -= sum(
+            type(each) is Mismatched for each in (outcome.each if type(outcome) is Outcomes else [outcome])
+        )
+        return outcome
 
     async def cancel(self, limit_s: float = CANCEL_S) -> Outcome | None:
         """Cancel the job, and return its outcome if that arrives within `limit_s`. Otherwise kill the process."""

@@ -10,16 +10,20 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final, NoReturn
 
 from echomq._system import system
 from echomq.app.processes.process_link import current_folder, end_template
 from echomq.app.worker.own_process import end_process, flush_output, log
 from echomq.identity.errors import InvalidInputError
+from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 
 _POLL_S: Final = 1.0
+_LAST_JOBS_POLL_S: Final = 0.01
+_DECLINE_S: Final = 0.2
+"""How long a job process may take to find that it cannot run a job."""
 STUCK: Final = "all of the worker's slots are held by functions that are still running after their timeout"
 _RESTARTED: Final = "_ECHOMQ_RESTARTED"
 
@@ -36,14 +40,19 @@ def check_max_rss(max_rss: int) -> None:
         )
 
 
-async def limit_reached(budget: SharedConcurrency, max_rss: int | None, stuck: Callable[[], bool]) -> str:
+async def limit_reached(
+    budget: SharedConcurrency,
+    max_rss: int | None,
+    stuck: Callable[[], bool],
+    unfinished_jobs: Callable[[], Collection[ActiveJob]],
+) -> str:
     """Wait until the worker has claimed `max_jobs`, exceeds `max_rss` bytes or is `stuck`, and return the reason.
 
     `stuck()` must be true at two consecutive checks, because a timed-out function that polls `cancelled` needs a moment
     to notice and return.
     """
     was_stuck = False
-    spent = asyncio.ensure_future(budget.spent.reach(1))
+    spent = asyncio.ensure_future(_max_jobs_reached(budget, unfinished_jobs))
     try:
         while not spent.done():
             if max_rss is not None and (size := system.rss_bytes()) > max_rss:
@@ -58,6 +67,25 @@ async def limit_reached(budget: SharedConcurrency, max_rss: int | None, stuck: C
         return "the worker has reached its max_jobs limit"
     finally:
         spent.cancel()
+
+
+async def _max_jobs_reached(budget: SharedConcurrency, unfinished_jobs: Callable[[], Collection[ActiveJob]]) -> None:
+    """Wait until the worker has claimed `max_jobs`, not counting the jobs that it declines.
+
+    A job is declined before it starts, or just after it has reached a job process. So at the limit, this waits until
+    the last jobs have ended, or one of them has been running for a moment.
+    """
+    running_s = 0.0
+    while True:
+        if not budget.internal_is_spent:
+            running_s = 0.0
+            await budget.spent.next()
+        await asyncio.sleep(_LAST_JOBS_POLL_S)
+        jobs = unfinished_jobs()
+        if any(active.has_started for active in jobs):
+            running_s += _LAST_JOBS_POLL_S
+        if budget.internal_is_spent and (not jobs or running_s >= _DECLINE_S):
+            return
 
 
 class Restart:

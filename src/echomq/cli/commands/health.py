@@ -232,7 +232,7 @@ def _how_served(note: QueueOverview, problem: QueueProblem | None) -> str:
 
     seen = note.seen
     workers = counted(seen.workers_alive, "live worker")
-    waiting = ("about " if note.estimated else "") + counted(note.pending, "job")
+    waiting = ("about " if note.estimated else "") + counted(note.waiting, "job")
     oldest = f", the oldest {format_duration(note.oldest_age_ms)} old" if note.oldest else ""
     oldest += "".join(f", {note}" for note in blocked_notes(note))
     lapsed = f", {lapsed_note(note)}" if note.lapsed_ms else ""

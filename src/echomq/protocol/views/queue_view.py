@@ -105,6 +105,8 @@ class QueueView:
     """The latest due time of a retrying job that may have been dropped from `metrics:failing`, which is capped."""
     died_dropped_ms: int | None
     """The time of the latest death that was dropped from `metrics:died`, which is capped."""
+    declined_lists: int
+    """The number of lists of declined jobs. If it is 0, no job is delayed by a decline."""
 
     @property
     def schedules(self) -> int:
@@ -199,7 +201,7 @@ def _queue_view(reply: Reply) -> QueueView:
     items = as_list(reply)
     numbers = iter([as_int(item) for item in items[:17]])
     heads = iter([score_ms(item) for item in items[19:23]])
-    meta = pairs(items[37:])
+    meta = pairs(items[38:])
     return QueueView(
         now_ms=next(numbers),
         pending=next(numbers),
@@ -238,6 +240,7 @@ def _queue_view(reply: Reply) -> QueueView:
         due_maybe_held=as_int(items[34]),
         failing_dropped_ms=score_ms(items[35]),
         died_dropped_ms=score_ms(items[36]),
+        declined_lists=as_int(items[37]),
         paused="paused" in meta,
         settings=_settings(meta),
     )

@@ -54,7 +54,7 @@ class Recalls:
             with suppress(EchoMQError):  # the jobs still become pending when they are due
                 conn.submit(declined.lists(self._queue)).add_done_callback(on_reply)
 
-    def send(self, conn: AsyncConnector, count: int, now: float, last_claims: Claims | None) -> None:
+    def send(self, conn: AsyncConnector, count: int, lane_weight: int, now: float, last_claims: Claims | None) -> None:
         """Submit a recall of `count` jobs, to go just before a claim of as many."""
         has_other_jobs = last_claims is not None and last_claims.idle is None
         if self._were_empty and has_other_jobs and now < min(self.lists.values()):
@@ -65,7 +65,8 @@ class Recalls:
         self.lists = {list_name: until for list_name, until in self.lists.items() if self._can_run(list_name)}
         is_held = last_claims is not None and last_claims.idle in (Idle.PAUSED, Idle.CEILING, Idle.RATE)
         with suppress(EchoMQError):  # the claim fails too, and both are sent again
-            reply = conn.submit(declined.recall(self._queue, self.lists, count), ordered=False, scheduled=False)
+            call = declined.recall(self._queue, self.lists, count, lane_weight)
+            reply = conn.submit(call, ordered=False, scheduled=False)
             reply.add_done_callback(partial(self._on_reply, count, now, is_held))
 
     def _on_reply(self, count: int, sent_at: float, is_held: bool, reply: asyncio.Future[int]) -> None:
@@ -79,4 +80,6 @@ class Recalls:
 
     def _can_run(self, list_name: str) -> bool:
         (name, digests), worker = declined.parse_list_name(list_name), self._worker
-        return isinstance(worker, DeclaringWorker) and not worker.lack_for(name) and worker.signatures not in digests
+        if not isinstance(worker, DeclaringWorker):
+            return False
+        return not worker.lack_for(name) and worker.digest_for(name) not in digests

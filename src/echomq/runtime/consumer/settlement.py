@@ -362,9 +362,16 @@ class Settler:
                 return memo.suspend(*held, entry, at_ms=at_ms, delay_ms=delay if at_ms is None else None, after=after)
             case OutsideHours(hours=hours, at_ms=at_ms):
                 put_off = jobs.put_off(*held, at_ms=at_ms, in_order=in_order, hours=hours)
-            case Declined(delay, _, name, digest, spacing_ms):
+            case Declined(delay, _, name, digest, spacing_ms, first_due_ms):
                 put_off = declined.decline(
-                    self._queue, job, name=name, digest=digest, delay_ms=delay, spacing_ms=spacing_ms, in_order=in_order
+                    self._queue,
+                    job,
+                    name=name,
+                    digest=digest,
+                    delay_ms=delay,
+                    spacing_ms=spacing_ms,
+                    in_order=in_order,
+                    first_due_ms=first_due_ms,
                 )
             case Later(delay) if in_order or refund:
                 put_off = jobs.put_off(*held, delay_ms=delay, in_order=in_order)

@@ -76,11 +76,19 @@ class DeclaringWorker(WorkerIdentity):
     load_report: Callable[[], Mapping[str, object]] = field(default=dict[str, object], compare=False)
     """Returns extra heartbeat fields while the worker's job processes have not loaded."""
     signatures: str = ""
-    """A digest of the signatures of the worker's jobs and the names of its codecs."""
+    """A digest of the signatures of the jobs that the worker had at its start, and of the names of its codecs."""
+    imported: Callable[[], Mapping[str, str]] = field(default=dict[str, str], compare=False)
+    """Returns the digests of the jobs that the worker has imported since its start, by name."""
+    main_name: Callable[[str], str] = field(default=str, compare=False)
+    """Returns the name of the job that an alias or another import path refers to, or else the given name."""
+
+    def digest_for(self, name: str) -> str:
+        """Return the digest of the worker's version of a job."""
+        return self.imported().get(self.main_name(name), self.signatures)
 
     def lack_for(self, name: str) -> Lack | None:
-        """Return what the worker lacks to run jobs with this name, or None if it lists the name as runnable."""
-        if name not in (self.jobs or ()):
+        """Return what the worker lacks to run jobs with this name, or None if it can run them."""
+        if (name := self.main_name(name)) not in (self.jobs or ()):
             return "name"
         return "process" if name in cast("Collection[str]", self.load_report().get("cannot_run", ())) else None
 
@@ -109,6 +117,8 @@ class Heartbeat:
         self._reported_timed_out = self._reported_concurrency = 0
         self._load_report = who.load_report if isinstance(who, DeclaringWorker) else dict[str, object]
         self._reported_loads: Mapping[str, object] = {}
+        self._imported = who.imported if isinstance(who, DeclaringWorker) else dict[str, str]
+        self._reported_imports: Mapping[str, str] = {}
         self._server_ms = server_ms
         self._queue = queue
         self._identity = who
@@ -140,10 +150,12 @@ class Heartbeat:
     def _is_misleading(self) -> bool:
         """Whether the last heartbeat is outdated, for example because it does not show that the worker is stuck.
 
-        It is also outdated if the loading state of the job processes has changed, or if it reported more timed-out
-        threads or more slots than the worker has now. Reporting too few slots is harmless, because readers take the
-        highest number among a worker's queues.
+        It is also outdated if the worker has imported a job since, if the loading state of the job processes has
+        changed, or if it reported more timed-out threads or more slots than the worker has now. Reporting too few slots
+        is harmless, because readers take the highest number among a worker's queues.
         """
+        if len(self._reported_imports) != len(self._imported()):
+            return True
         if self._reported_loads != self._load_report() or self._reported_concurrency > self._concurrency():
             return True
         reported, current = self._reported_timed_out, self._timed_out.count
@@ -176,7 +188,8 @@ class Heartbeat:
             info["jobs"] = sorted(who.jobs)
         info["schedules"] = (who.schedules or {}).get(self._queue, {})
         if isinstance(who, DeclaringWorker):
-            info["signatures"] = who.signatures
+            self._reported_imports = self._imported()
+            info |= {"signatures": who.signatures, "imported": self._reported_imports}
             if self._queue in who.versions:
                 info["schedule_versions"] = who.versions[self._queue]
         return workers.beat(self._queue, who.name, json.dumps(info))

@@ -1,43 +1,49 @@
 #!lua flags=allow-oom
 -- decline: delay an active job that its worker cannot run, and list it for the workers that can (protocol §5). They end
--- the delay with recall.lua. The lists are hints: without them, the job still becomes pending when it is due.
+-- the delay with recall.lua. The lists are hints: without them, the job still becomes pending when the delay is over.
 -- KEYS[1] -> row   KEYS[2] -> active   KEYS[3] -> schedule
 -- ARGV[1] -> id    ARGV[2] -> token    ARGV[3] -> delay ms   ARGV[4] -> 1 if the job's lane must wait for it, else 0
--- ARGV[5] -> the job's name   ARGV[6] -> the worker's digest if it lists that name as runnable, else ''
+-- ARGV[5] -> the job's name   ARGV[6] -> the digest to record for the worker, or ''
 -- ARGV[7] -> if another live worker can run the job, the ms to add to the delay for each job in its list; else 0
--- ARGV[8] -> the job's claim time   ARGV[9] -> 1 to refund the rate limit
+-- ARGV[8] -> the job's first due time, or ''   ARGV[9] -> the job's claim time   ARGV[10] -> 1 to refund the rate limit
 -- returns as delay.lua
 -- @include put_off_job
-local MAX_DELAY_MS, KEEP_MS, NOTICE_MS = 300000, 600000, 250
+-- @include declined_order
+local MAX_DELAY_MS, NOTICE_MS = 300000, 250
 local id, token, digest, spacing = ARGV[1], ARGV[2], ARGV[6], tonumber(ARGV[7])
-local row = read_row(id, 'declined', 'priority') or {}
+local row = read_row(id, 'declined', 'priority', 'group', 'due_ms') or {}
 local runnable_at, digests = string.match(row[1] or '', '^%d+ %d+ (%d+) ([%x,]*)$')
-runnable_at, digests = runnable_at or '0', digests or ''
--- A caller that lacks the name may have found a worker which has already declined the job for its arguments. That must
--- not restart the limits of that worker, or a bad job would never die.
-if spacing > 0 and (digest ~= '' or digests == '') then runnable_at = token end
+runnable_at, digests = spacing > 0 and token or runnable_at or '0', digests or ''
 -- The list's name has every digest that has declined the job, so two versions never pass a bad job back and forth.
 if not string.find(digests, digest, 1, true) then digests = digests .. digest .. ',' end
 local list = digests .. ':' .. ARGV[5]
-local entries, lists = base .. 'declined:' .. list, base .. 'declined'
+local entries, order, lists = base .. 'declined:' .. list, order_of(list), base .. 'declined'
 
-local due = now + tonumber(ARGV[3])
+local delay_ends = now + tonumber(ARGV[3])
 if spacing > 0 then
-  -- Round up to a second, so that the jobs of a backlog become due in groups that share their round trips.
-  due = math.ceil((due + math.min(spacing * (best_effort('ZCARD', entries) or 0), MAX_DELAY_MS)) / 1000) * 1000
+  local added = math.min(spacing * (best_effort('ZCARD', entries) or 0), MAX_DELAY_MS)
+  -- Round up to a second, so that the delays of a backlog end in groups that share their round trips.
+  delay_ends = math.ceil((delay_ends + added) / 1000) * 1000
 end
-local reply = put_off_job(id, token, due, ARGV[4] == '1', ARGV[8], ARGV[9] == '1')
+local in_order = ARGV[4] == '1' and row[3]
+local reply = put_off_job(id, token, delay_ends, in_order, ARGV[9], ARGV[10] == '1')
 if reply then return reply end
-redis.call('HSET', KEYS[1], 'declined', string.format('%s %.0f %s %s', token, due, runnable_at, digests))
+-- The job keeps its due time. A recall compares the time in `declined` with the job's score in `schedule`, or with
+-- `due_ms` if the job waits in an ordered lane.
+local due = string.format('%.0f', math.min(tonumber(row[4] or ARGV[8]) or now, now))
+local declined = string.format('%s %.0f %s %s', token, in_order and due or delay_ends, runnable_at, digests)
+redis.call('HSET', KEYS[1], 'declined', declined, 'due_ms', due)
 
 local function add_to_list()
   -- A job that ends without a recall leaves its entry behind. Checking two entries per new one bounds their number.
-  for _, other in ipairs(redis.call('ZRANDMEMBER', entries, 2)) do
-    if (best_effort('HGET', row_of(other), 'state') or 'dead') == 'dead' then redis.call('ZREM', entries, other) end
+  for _, member in ipairs(redis.call('ZRANDMEMBER', order, 2)) do
+    local _, other = parse_member(member)
+    if (best_effort('HGET', row_of(other), 'state') or 'dead') == 'dead' then remove_entry(list, member) end
   end
-  -- Sort by priority, and then in the order of the first claims, which keeps the turns of lanes.
+  -- Workers of 0.6 recall by this score: by priority, and then in the order of the first declines.
   redis.call('ZADD', entries, 'NX', string.format('%.0f', now - 1e13 * (tonumber(row[2] or nil) or 0)), id)
   redis.call('PEXPIRE', entries, KEEP_MS)
+  add_to_order(list, id, row[3], row[2])
   if math.abs(now - (tonumber(redis.call('ZSCORE', lists, list) or nil) or 0)) < NOTICE_MS then return end
   redis.call('ZREMRANGEBYSCORE', lists, '-inf', now - KEEP_MS)
   redis.call('ZADD', lists, now, list)

@@ -1,35 +1,72 @@
 #!lua flags=allow-oom
--- recall: end the delays of the first jobs in some lists of declined jobs (protocol §5). The caller's claim follows in
--- the same round trip. For how the lists are filled, see decline.lua.
+-- recall: end the delays of the next jobs in some lists of declined jobs (protocol §5). As in a claim, the lanes take
+-- turns, and the jobs without a lane count as one more lane. The caller's claim follows in the same round trip. For how
+-- the lists are filled, see decline.lua.
 -- KEYS[1] -> schedule
--- ARGV[1] -> how many entries to take, in total   then the names of the lists
+-- ARGV[1] -> how many entries to take, in total   ARGV[2] -> the jobs per turn of a lane without a weight
+-- ARGV[3...] -> the names of the lists
 -- returns how many entries it took, including those of jobs that were claimed or deleted since
 -- @include end_job_delay
 -- @include end_rests
-local count, entries = tonumber(ARGV[1]), {}
-for i = 2, #ARGV do
-  local key = base .. 'declined:' .. ARGV[i]
-  local first = best_effort('ZRANGE', key, 0, count - 1, 'WITHSCORES') or {}
-  for n = 1, #first, 2 do entries[#entries + 1] = { key = key, id = first[n], score = tonumber(first[n + 1]) } end
+-- @include lane_weight
+-- @include declined_job
+-- @include declined_order
+-- @include sorts_before
+local count, default_weight, lists = tonumber(ARGV[1]), tonumber(ARGV[2]), {}
+
+-- Workers of 0.6 add a job to its list but not to the list's order, so add the first jobs here.
+local function complete_order(list)
+  local entries = base .. 'declined:' .. list
+  local size, ordered = redis.call('ZCARD', entries), redis.call('ZCARD', order_of(list))
+  for _, id in ipairs(size ~= ordered and redis.call('ZRANGE', entries, 0, count - 1) or {}) do
+    local row = read_row(id, 'group', 'priority') or {}
+    add_to_order(list, id, row[1], row[2])
+  end
+  if size + ordered > 0 then lists[#lists + 1] = list end
 end
-table.sort(entries, function(a, b) return a.score < b.score end)
+
+-- Return the first member of any list's order within a range, and that list.
+local function first_member(from, upto)
+  local first, its_list
+  for _, list in ipairs(lists) do
+    local member = redis.call('ZRANGE', order_of(list), from, upto, 'BYLEX', 'LIMIT', 0, 1)[1]
+    if member and (not first or sorts_before(member, first)) then first, its_list = member, list end
+  end
+  return first, its_list
+end
 
 local function recall(id)
-  local row = read_row(id, 'attempts', 'state', 'group', 'behind', 'declined', 'due_ms')
-  -- Leave a job alone if it has been claimed since, or if a user has given it another time.
-  local token, due = string.match(row and row[5] or '', '^(%d+) (%d+) ')
-  if not token or token ~= row[1] then return end
-  if tonumber(due) ~= tonumber(redis.call('ZSCORE', base .. 'schedule', id) or row[6]) then return end
+  local job = declined_job(id)
+  if not job then return end
   -- Push no wake, which would draw the workers that have declined the job.
-  end_job_delay(id, row[2], row[3], row[4])
+  end_job_delay(id, job.state, job.group, job.behind)
+  redis.call('HSET', row_of(id), 'due_ms', string.format('%.0f', math.min(job.due_ms, now)))
   -- Open an ordered lane now instead of at the next promotion, so that the caller's claim gets the job.
-  local opens = row[3] and tonumber(redis.call('ZSCORE', base .. 'resting', row[3]) or nil)
-  if opens and opens <= now then end_rests({ row[3] }) end
+  local opens = job.group and tonumber(redis.call('ZSCORE', base .. 'resting', job.group) or nil)
+  if opens and opens <= now then end_rests({ job.group }) end
 end
 
-count = math.min(count, #entries)
-for i = 1, count do
-  redis.call('ZREM', entries[i].key, entries[i].id)
-  pcall(recall, entries[i].id) -- a job whose keys have the wrong type is left for `promote` to report
+for i = 3, #ARGV do pcall(complete_order, ARGV[i]) end
+
+-- `declined:turn` has the lane that was served last, and how many more jobs its turn allows. In a member, a space
+-- follows the lane, so '!' is the first byte after all the lane's members.
+local lane, owed = string.match(best_effort('GET', base .. 'declined:turn') or '', '^(%S*) (%d+)$')
+lane, owed = lane or '', tonumber(owed) or 0
+local taken = 0
+while taken < count do
+  local member, list
+  if owed > 0 then member, list = first_member('[' .. lane .. ' ', '(' .. lane .. '!') end
+  if not member then
+    member, list = first_member('[' .. lane .. '!', '+')
+    if not member then member, list = first_member('-', '+') end
+    if not member then break end
+    lane = parse_member(member)
+    owed = weight_of(lane, default_weight)
+  end
+  remove_entry(list, member)
+  -- A job whose keys have the wrong type is left for `promote` to report.
+  pcall(recall, (select(2, parse_member(member))))
+  taken, owed = taken + 1, owed - 1
 end
-return count
+if taken > 0 then redis.call('SET', base .. 'declined:turn', string.format('%s %.0f', lane, owed), 'PX', KEEP_MS) end
+return taken
