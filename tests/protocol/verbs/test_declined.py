@@ -123,6 +123,16 @@ def test_lanes_turn_in_a_recall_follows_its_weight(scene, lane_weight, turns):
     assert served in {turn * (len(names) // len(turn)) for turn in turns}
 
 
+@pytest.mark.parametrize("missed", [0, 1])
+def test_lane_whose_recalled_job_was_declined_again_is_claimed_first(scene, missed):
+    ids = decline_in_lanes(scene, [("a", 0), ("b", 0)])
+    scene.fall_due(ids[missed])
+    scene.run(jobs.promote(scene.queue))
+    claim(scene)
+    scene.run(decline(scene, ids[missed], 2))
+    assert (recall(scene), claim(scene, 1)) == (2, [ids[missed]])
+
+
 def test_recall_takes_the_entries_of_release_0_6_which_have_no_order(scene):
     ids = decline_in_lanes(scene, [(None, 0)] * 6)
     scene.execute("ZREMRANGEBYRANK", f"{scene.keys.declined}:order::render", 0, 2)

@@ -81,7 +81,8 @@ class Declining:
         subject = claimed.id if lacks == "name" else f"{claimed.id} {cut(name)}"
         level = logging.ERROR if lacks == "process" else logging.WARNING
         try:
-            declined_by = await self._mq.arun(declined.declined_by(queue, claimed.id)) if claimed.attempts > 1 else ""
+            # Read this even at a first claim. Otherwise such jobs would overtake those that were declined before.
+            declined_by = await self._mq.arun(declined.declined_by(queue, claimed.id))
             search = await self._search(queue, name, lacks, declined_by)
             wait_ms = None if search.is_found or not may_wait else await self._wait_ms(queue, claimed)
         except EchoMQError as error:  # if in doubt, keep the job

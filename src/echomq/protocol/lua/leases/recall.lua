@@ -35,12 +35,10 @@ local function first_member(from, upto)
   return first, its_list
 end
 
-local function recall(id)
-  local job = declined_job(id)
-  if not job then return end
+local function recall(job)
   -- Push no wake, which would draw the workers that have declined the job.
-  end_job_delay(id, job.state, job.group, job.behind)
-  redis.call('HSET', row_of(id), 'due_ms', string.format('%.0f', math.min(job.due_ms, now)))
+  end_job_delay(job.id, job.state, job.group, job.behind)
+  redis.call('HSET', row_of(job.id), 'due_ms', string.format('%.0f', math.min(job.due_ms, now)))
   -- Open an ordered lane now instead of at the next promotion, so that the caller's claim gets the job.
   local opens = job.group and tonumber(redis.call('ZSCORE', base .. 'resting', job.group) or nil)
   if opens and opens <= now then end_rests({ job.group }) end
@@ -52,7 +50,7 @@ for i = 3, #ARGV do pcall(complete_order, ARGV[i]) end
 -- follows the lane, so '!' is the first byte after all the lane's members.
 local lane, owed = string.match(best_effort('GET', base .. 'declined:turn') or '', '^(%S*) (%d+)$')
 lane, owed = lane or '', tonumber(owed) or 0
-local taken = 0
+local taken, jobs = 0, {}
 while taken < count do
   local member, list
   if owed > 0 then member, list = first_member('[' .. lane .. ' ', '(' .. lane .. '!') end
@@ -64,9 +62,14 @@ while taken < count do
     owed = weight_of(lane, default_weight)
   end
   remove_entry(list, member)
-  -- A job whose keys have the wrong type is left for `promote` to report.
-  pcall(recall, (select(2, parse_member(member))))
   taken, owed = taken + 1, owed - 1
+  local is_readable, job = pcall(declined_job, (select(2, parse_member(member))))
+  if is_readable and job then job.rank, jobs[#jobs + 1] = taken, job end
 end
+
+-- If other lanes are already on the ring, the caller's claim misses the last of these jobs, which are then declined
+-- again. So begin with the jobs that have been claimed most often, or the same lane could be missed every time.
+table.sort(jobs, function(a, b) return a.attempts > b.attempts or (a.attempts == b.attempts and a.rank < b.rank) end)
+for _, job in ipairs(jobs) do pcall(recall, job) end -- keys of the wrong type are left for `promote` to report
 if taken > 0 then redis.call('SET', base .. 'declined:turn', string.format('%s %.0f', lane, owed), 'PX', KEEP_MS) end
 return taken
