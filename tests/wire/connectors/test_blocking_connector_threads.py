@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -171,3 +172,13 @@ def test_a_signal_handler_may_call_while_its_thread_waits_for_the_connection(ser
         ringer.join()
         holder.join()
         assert replies == [b"handler"]
+
+
+def test_call_succeeds_if_another_thread_empties_the_backlog_just_before_it_is_taken(server: Server) -> None:
+    class EmptiedAfterEachCheck(deque):  # as can happen without the GIL
+        def __bool__(self) -> bool:
+            return True
+
+    with connect(server.url) as conn:
+        conn._backlog = EmptiedAfterEachCheck()
+        assert conn.run(echo("sent")) == b"sent"
