@@ -10,7 +10,7 @@ from typing import Literal
 import numpy as np
 import pytest
 from numpy.typing import NDArray
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, Field, field_validator
 
 from echomq import chain, current_job, previous
 from echomq.app.payload import encoding
@@ -44,6 +44,32 @@ def test_only_the_models_that_need_it_are_rewritten_and_as_few_defaults_as_possi
     payload = encoding.encode(Arguments("take", take), ([Outgoing(), Outgoing(user_id=1)],), {"patch": Patch()})
     sent = json.loads(payload)
     assert (sent["args"], sent["kwargs"]) == ([[{"userId": 0}, {"user_id": 1}]], {"patch": {"region": "eu"}})
+
+
+class Customer(BaseModel):
+    age: int = None
+    nickname: str | None = None
+    city: str | None = None
+    tags: list[str] = []
+
+    @field_validator("nickname", mode="before")
+    @classmethod
+    def stripped(cls, text):
+        return text.strip()
+
+
+class Account(BaseModel):
+    owner: Customer
+    note: str | None = None
+
+
+def test_rewritten_result_loses_only_the_fields_that_its_model_rejects():
+    def look_up() -> list[Account]: ...
+
+    returns, value = ReturnValue("look_up", look_up, Codecs(None), 1_000), [Account(owner=Customer())]
+    stored = returns.encoded(value)
+    assert json.loads(stored) == [{"owner": {"city": None, "tags": []}, "note": None}]
+    assert returns.value(stored) == value
 
 
 def test_rewritten_result_keeps_its_output_keys_for_readers_of_plain_json(mq):

@@ -19,6 +19,11 @@ from echomq.app.payload.value_errors import WITH_VALUES, ErrorStyle, ModelError,
 
 NEEDS_ANNOTATION: Final = "arrives as something else unless the annotation names its type"
 
+_BINARY_IN_MODEL: Final = (
+    'bytes that are not UTF-8: set ser_json_bytes="base64" and val_json_bytes="base64" in the model_config of the '
+    "model with that field"
+)
+
 _LEAVES: Final = frozenset({str, int, bool, type(None)})
 _CONTAINERS: Final[tuple[object, ...]] = (dict, list, tuple, Mapping, Sequence)
 
@@ -205,9 +210,13 @@ def enc_hook(value: object) -> object:
         )
     kind: type[object] = type(value)
     if is_model(kind):
-        return msgspec.Raw(
-            cast("_Model", value).model_dump_json(by_alias=True, round_trip=True, warnings=False).encode()
-        )
+        try:
+            text = cast("_Model", value).model_dump_json(by_alias=True, round_trip=True, warnings=False)
+        except ValueError as error:
+            if " utf-8 " in str(error):  # "invalid utf-8 sequence" or "incomplete utf-8 byte sequence"
+                raise NotJsonError(f"{with_article(kind)} has {_BINARY_IN_MODEL}") from error
+            raise
+        return msgspec.Raw(text.encode())
     return written(value)
 
 

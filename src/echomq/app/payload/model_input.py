@@ -26,6 +26,8 @@ class _Omit(Enum):
     """Which unset fields to leave out. The reader supplies their defaults, which may differ in another process."""
 
     NOTHING = auto()
+    REJECTED_DEFAULTS = auto()
+    """Only those with which the model can't be read back."""
     EMPTY_DEFAULTS = auto()
     ALL_DEFAULTS = auto()
 
@@ -50,27 +52,37 @@ class _Form(msgspec.Struct, frozen=True):
         is_mapping = issubclass(kind, Mapping) and len(value) == len(plain)
         parts = dict[object, object](zip(plain, value.values(), strict=True) if is_mapping else parts_of(value))
         items = {key: self.rewritten(parts.get(key), item) for key, item in plain.items()}
-        return self._as_input(value, plain, items) if is_model(value.__class__) else items
+        if not is_model(value.__class__):
+            return items
+        unset = (field for field in value.__class__.model_fields.items() if field[0] not in value.model_fields_set)
+        omitted = [name for name, field in unset if self._may_omit(field, value.__dict__.get(name))]
+        without = partial(self._as_input, value, plain, items)
+        if self.omit is _Omit.REJECTED_DEFAULTS:
+            for name in tuple(omitted):
+                fewer = [other for other in omitted if other != name]
+                omitted = fewer if _reads_back(value, encode_value(without(fewer))) else omitted
+        return without(omitted)
 
-    def _as_input(self, model: Any, plain: dict[str, Any], items: dict[str, Any]) -> dict[str, Any]:
-        """Move the model's rewritten fields, `items`, to the keys that its validators read."""
+    def _as_input(self, model: Any, plain: dict[str, Any], items: dict[str, Any], omitted: list[str]) -> dict[str, Any]:
+        """Move the model's rewritten fields, `items`, to the keys that its validators read, except those `omitted`."""
         moved: dict[str, Any] = {}
+        items = dict(items)
         for name, field in model.__class__.model_fields.items():
             if (key := field.serialization_alias or name) not in items:
                 continue
             item = items.pop(key)
-            if name in model.model_fields_set or not self._omits(field, model.__dict__[name]):
+            if name not in omitted:
                 moved = _with_item(moved, _input_path(model, name, field, key), item)
                 if self.keeps_output_keys:
                     items[key] = plain[key]
         return items | moved
 
-    def _omits(self, field: Any, value: Any) -> bool:
+    def _may_omit(self, field: Any, value: Any) -> bool:
         if self.omit is _Omit.NOTHING:
             return False
         if field.default_factory is not None:
             return field.default_factory in _EMPTY_FACTORIES and not value
-        return value == field.default and (self.omit is _Omit.ALL_DEFAULTS or value in (None, "", [], {}))
+        return value == field.default and (self.omit is not _Omit.EMPTY_DEFAULTS or value in (None, "", [], {}))
 
 
 def _input_path(model: Any, name: str, field: Any, key: str) -> Path:
@@ -106,13 +118,21 @@ def _first_readable(forms: tuple[_Form | None, ...], value: Any) -> object:
     for form in forms:
         with suppress(Exception):  # a model's own checks may raise anything
             data = usual if form is None else msgspec.Raw(encode_value(form.rewritten(value, _decode(usual))))
-            if why_changed_by_json(value, value.model_validate_json(bytes(data))) is None:
+            if _reads_back(value, bytes(data)):
                 break
     return data
 
 
+def _reads_back(model: Any, data: bytes) -> bool:
+    with suppress(Exception):  # a model's own checks may raise anything
+        return why_changed_by_json(model, model.model_validate_json(data)) is None
+    return False
+
+
 def _encoder(*, keeps_output_keys: bool) -> Callable[[object], bytes]:
-    forms = (None, *(_Form(omit, keeps_output_keys) for omit in _Omit))
+    # Finding the rejected fields takes a validation for each. That pays only if code may read the plain JSON.
+    omits = (omit for omit in _Omit if keeps_output_keys or omit is not _Omit.REJECTED_DEFAULTS)
+    forms = (None, *(_Form(omit, keeps_output_keys) for omit in omits))
     return msgspec.json.Encoder(enc_hook=partial(_first_readable, forms)).encode
 
 

@@ -31,6 +31,7 @@ from echomq.app.payload.json_values import (
 )
 from echomq.app.payload.losses import LossWarnings, may_lose
 from echomq.app.payload.model_input import encode_as_input, with_cause
+from echomq.app.payload.python_types import with_python_type
 from echomq.app.payload.unset_fields import Unset, restore_unset
 from echomq.app.payload.value_errors import annotation_error, full_reason, reason_without_value
 from echomq.identity.text import cut
@@ -381,7 +382,7 @@ def _read_back(parameter: Parameter, value: object, encoded: bytes) -> tuple[obj
     try:
         arrived = parameter.decode(_decode(encoded))
     except Exception as error:  # noqa: BLE001  (a model's own checks may raise anything)
-        return None, ("does not fit its annotation", full_reason(error), error)
+        return None, ("does not fit its annotation", with_python_type(full_reason(error), value), error)
     why = why_changed_by_json(value, arrived)
     return arrived, ("would arrive altered", why, None) if why else None
 
