@@ -100,6 +100,36 @@ def test_alone():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("on_url", [False, True], ids=["temporary server", "given server"])
+def test_session_fixture_keeps_wider_fixtures_off_the_real_server_and_out_of_each_tests_queues(
+    project: Project, server: Server, on_url: bool
+) -> None:
+    project.write(
+        "test_it.py",
+        f"""
+import unittest
+import pytest
+from tasks import mq, send
+
+@pytest.fixture(scope="session", autouse=True)
+def early():
+    send.enqueue("session")
+
+class TestWithClassData(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        send.enqueue("class")
+
+    def test_sees_only_its_own_job(self):
+        assert (send.enqueue("ada").queue == "mail") is {not on_url}
+        assert [job.args for job in mq.enqueued()] == [("ada",)]
+""",
+    )
+    url = [f"--echomq-url={server.url}"] if on_url else []
+    assert "1 passed" in project.run("-o", "usefixtures=echomq_session echomq", *url)
+
+
+@pytest.mark.slow
 def test_echomq_fixture_works_in_async_tests_without_an_async_plugin(project: Project) -> None:
     project.write("conftest.py", COROUTINES)
     project.write(

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from echomq.app.echomq import EchoMQ
     from echomq.app.testing.throwaway_server import Throwaway
 
-__all__ = ["echomq", "echomq_app", "echomq_eager", "echomq_server"]
+__all__ = ["echomq", "echomq_app", "echomq_eager", "echomq_server", "echomq_session"]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -47,20 +47,37 @@ def echomq_server(pytestconfig: pytest.Config) -> Iterator[Throwaway | str]:
 @pytest.fixture
 def echomq_app(pytestconfig: pytest.Config) -> EchoMQ:
     """The app named by the `echomq_app` setting. Override this fixture to supply the app yourself."""
+    return _configured_app(pytestconfig, "a fixture echomq_app in conftest.py that returns it")
+
+
+def _configured_app(config: pytest.Config, alternative: str) -> EchoMQ:
     from echomq.app.processes.app_loader import load_app
     from echomq.identity.errors import InvalidInputError
 
-    target: str = pytestconfig.getini("echomq_app")
+    target: str = config.getini("echomq_app")
     if not target:
         pytest.fail(
-            "no EchoMQ app is configured for the tests: set echomq_app = tasks:mq in pytest's settings, or define a "
-            "fixture echomq_app in conftest.py that returns it",
+            "no EchoMQ app is configured for the tests: set echomq_app = tasks:mq in pytest's settings, or define "
+            + alternative,
             pytrace=False,
         )
     try:
         return cast("EchoMQ", load_app(target))
     except InvalidInputError as error:
         pytest.fail(f"echomq_app = {target}: {error}", pytrace=False)
+
+
+@pytest.fixture(scope="session")
+def echomq_session(pytestconfig: pytest.Config, echomq_server: Throwaway | str) -> Iterator[EchoMQ]:
+    """The app named by the `echomq_app` setting, kept off its real server for the whole test run.
+
+    This covers what `echomq` does not, such as fixtures with a wider scope and Django's `setUpTestData`. Their jobs go
+    to separate queues, which a test with `echomq` does not see.
+    """
+    app = _configured_app(pytestconfig, "a session fixture of your own that yields inside `with mq.testing():`")
+    # Don't share the session's `Throwaway`, or the queues of each test would get a prefix.
+    with app.testing(echomq_server if isinstance(echomq_server, str) else None):
+        yield app
 
 
 @pytest.fixture

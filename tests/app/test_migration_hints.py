@@ -16,6 +16,9 @@ def test_celery_style_names_and_options_raise_with_the_echomq_equivalent() -> No
         (mq, "task", "@mq.job"),
         (send, "delay", "enqueue"),
         (send.after(1), "apply_async", "enqueue"),
+        (send, "delay_on_commit", "transaction.on_commit"),
+        (send, "request", "current_job"),
+        (send, "run", "call it.*mq.eager"),
         (send.s(), "delay", "enqueue"),
         (mq.handle(mint()), "revoke", "cancel"),
     ):
@@ -23,6 +26,9 @@ def test_celery_style_names_and_options_raise_with_the_echomq_equivalent() -> No
             getattr(thing, name)
     with pytest.raises(TypeError, match="current_job"):
         mq.job(bind=True)
+    for keyword, way in (("base", "middleware"), ("time_limit", "process=True"), ("soft_time_limit", "cleanup=")):
+        with pytest.raises(TypeError, match=f"{keyword}.*{way}"):
+            mq.job(**{keyword: 60})
     with pytest.raises(TypeError, match="after"):
         send.options(countdown=5)
 

@@ -19,7 +19,9 @@ ON_FUNCTIONS: Final = {
     "enqueue_in": "write .after(seconds).enqueue(...)",
     "enqueue_at": "write .at(when).enqueue(...)",
     "si signature message": "bind arguments with .s(...)",
-    "apply": "call it like any function",
+    "delay_on_commit": "write transaction.on_commit(job.s(...).enqueue)",
+    "apply run": "call it like any function, or if it uses current_job(), send it inside `with mq.eager():`",
+    "request": "call current_job() in the job",
     "retry": "raise Retry() in the job",
     "AsyncResult": "write .handle(job_id)",
 }
@@ -49,7 +51,14 @@ _KEYWORDS: Final = {
     "bind": "call current_job() in the job",
     "autoretry_for": "write @mq.job(retry_on=...)",
     "default_retry_delay retry_backoff min_backoff": "write @mq.job(backoff=seconds)",
-    "time_limit soft_time_limit job_timeout": "use timeout, in seconds",
+    "time_limit": (
+        "write @mq.job(timeout=seconds, process=True), which kills the function; with cleanup=seconds, it first gets "
+        "a TimeoutError"
+    ),
+    "soft_time_limit job_timeout": (
+        "write @mq.job(timeout=seconds, process=True, cleanup=seconds), which raises TimeoutError in the function"
+    ),
+    "base": "there are no task classes: move the methods to a decorator below @mq.job, or to a middleware",
     "ignore_result store_results keep_result": "use result_ttl, in seconds; 0 keeps no result",
     "acks_late": "remove it, because a job always stays on the server until it has finished",
     "rate_limit": "write lane='name', lane_rate='10/s' in @mq.job(...), which applies across all workers",
