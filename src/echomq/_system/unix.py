@@ -55,6 +55,8 @@ STOP_SIGNALS: Final[tuple[signal.Signals, ...]] = (signal.SIGTERM, signal.SIGINT
 HANGUP: Final[signal.Signals | None] = signal.SIGHUP
 ALARM: Final[signal.Signals | None] = signal.SIGALRM
 KILL: Final[signal.Signals] = signal.SIGKILL
+INTERRUPT: Final[signal.Signals | None] = signal.SIGURG
+"""The signal that interrupts a job with `cleanup`. Few programs use it, and a process without a handler ignores it."""
 OTHER_SIGNALS: Final[tuple[signal.Signals, ...]] = (signal.SIGCHLD, signal.SIGPIPE)
 """The signals, other than the stop signals, whose handlers matter to a process that runs jobs."""
 TIMERS: Final[tuple[int, ...]] = (signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF)

@@ -56,6 +56,7 @@ STOP_SIGNALS: Final[tuple[signal.Signals, ...]] = (signal.SIGTERM, signal.SIGINT
 HANGUP: Final[signal.Signals | None] = None
 ALARM: Final[signal.Signals | None] = None
 KILL: Final[signal.Signals] = signal.SIGTERM
+INTERRUPT: Final[signal.Signals | None] = None
 OTHER_SIGNALS: Final[tuple[signal.Signals, ...]] = ()
 TIMERS: Final[tuple[int, ...]] = ()
 SIGNAL_POLL_S: Final[float] = 0.05

@@ -16,6 +16,10 @@ from echomq.protocol.errors import JobCancelledError
 
 LOST: Final = "the lease was lost: another worker may have the job"
 """The cancel reason for a lost lease."""
+STOPPING: Final = "the worker is stopping: the job will run again"
+"""The cancel reason for a job with `cleanup` at the end of the grace period."""
+HANDED_BACK: Final = (LOST, STOPPING)
+"""The cancel reasons after which a job runs again."""
 
 
 class CancelToken:

@@ -83,6 +83,10 @@ class Client:
         """Return the options that the named job is defined with."""
         return NO_OPTIONS
 
+    def internal_main_name(self, name: str) -> str:
+        """Return the name of the job that an alias or another import path refers to, or else `name`."""
+        return name
+
     def _remote_queues(self) -> Iterable[str]:
         """Return the queues that other programs are known to serve."""
         return ()

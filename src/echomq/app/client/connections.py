@@ -14,6 +14,7 @@ from echomq.app.client.concurrent_sends import ConcurrentSends
 from echomq.app.client.loop_thread import LoopThread
 from echomq.app.client.result_waiter import ResultWaiter
 from echomq.identity.forks import notice_fork, on_fork
+from echomq.identity.interruptions import uninterrupted
 from echomq.protocol.validation import name_of
 from echomq.wire import FENCE, AsyncConnector, Connector, ConnectorOptions, Wire, fork
 from echomq.wire.connector_options import check_patience
@@ -139,6 +140,7 @@ class Connections:
         options = ConnectorOptions(fence=self.fence, wire=self.wire, patience=self._patience)
         return options if self.server.target is None else options.with_url_timeouts(self.server.source())
 
+    @uninterrupted
     def _connect(self) -> Connector:
         connector = Connector(self.server.source(), self.options(), reachability=self._reachability)
         try:

@@ -20,6 +20,7 @@ from echomq.app.client.send_order import with_later_ids
 from echomq.app.client.shared_key_warning import warn_of_sharer
 from echomq.app.client.watched_sends import WatchedSend
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.interruptions import uninterrupted
 from echomq.identity.minter import mint, minter
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import DisconnectedError, Refusal, ServerFullError, StateError, WireError, decode_refusal
@@ -41,6 +42,7 @@ The reply has the id of the flow's last job, or of an existing job with the same
 """
 
 
+@uninterrupted
 def send_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
     """Enqueue one flow, given as its last job or as the members of the group that it ends with."""
     if (eager := mq.backend.eager) is not None:

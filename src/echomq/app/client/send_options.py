@@ -13,6 +13,7 @@ from enum import Enum, Flag, auto
 from functools import cache, lru_cache, partial
 from operator import attrgetter
 from typing import Any, Final, Protocol, TypeAlias, TypedDict, cast, get_type_hints
+from uuid import UUID
 
 import msgspec
 from msgspec.structs import replace
@@ -113,7 +114,7 @@ class SendOptionsDict(TypedDict, total=False):
     """How long the result is kept. With 0, none is stored."""
     meta: Mapping[str, object] | None
     """A mapping of JSON values, which the job reads as `current_job().meta`."""
-    own_id: str | None
+    own_id: str | UUID | None
     """Your own id for the job. While the job or its result exists, another send with this id returns that job."""
     id: str | None
     """An id from `mint()`, if you need the job's id before sending. Repeating the send works as with `own_id`."""

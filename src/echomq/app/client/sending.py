@@ -27,6 +27,7 @@ from echomq.app.client.send_order import any_ordered, sections
 from echomq.app.client.sender_events import announce_added, is_observed, observed
 from echomq.app.client.shared_key_warning import warn_of_sharer
 from echomq.app.client.watched_sends import WatchedSend, is_watched
+from echomq.identity import interruptions
 from echomq.identity.id_format import unix_ms
 from echomq.identity.minter import mint, minter, wall_clock_ms
 from echomq.protocol.call import Call, Plan, Reply
@@ -63,8 +64,11 @@ Sent: TypeAlias = tuple[list[Send], list[str], list[Answer]]
 
 def send(mq: Connected, job: Send, payload: bytes, in_watch: bool = False) -> Admitted:
     """Enqueue an envelope that has no expiry yet. The reply has a new id, or that of the job holding the dedup key."""
-    # If a middleware wants the outcome of each send, repeat this call inside a `WatchedSend`. A wrapper function would
-    # do the same, but would add a function call to every send.
+    # If a job may be interrupted, or a middleware wants the outcome of each send, repeat this call inside a block for
+    # that. A wrapper function would do the same, but would add a function call to every send.
+    if interruptions.thread is not None and interruptions.is_allowed():
+        with interruptions.Deferral():
+            return send(mq, job, payload, in_watch)
     if mq.send_hooks and not in_watch and is_watched(mq):
         with WatchedSend(mq, [job]) as watch:
             return watch.admitted(send(mq, job, payload, in_watch=True))

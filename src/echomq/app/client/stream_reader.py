@@ -66,6 +66,7 @@ class Source:
     timeout_s: float | None
     result_of: Callable[[str, JobStatus], Plan[object]]
     """Given the job's queue and status, returns the result or raises, as `Job.get` would."""
+    find_queue: Callable[[], Plan[str]]
 
 
 class StreamReader:
@@ -127,7 +128,7 @@ class StreamReader:
         """Return the next items, if there are any yet. As in a wait for a result, an outage is not an error."""
         try:
             if self.queue is None:
-                self.queue = (yield from self._job.mq.queue_of(self._job.id)) or self._job.mq.default_queue
+                self.queue = yield from self._job.find_queue()
             read = self._read_result if self._is_last_poll else self._read_page
             return (yield from read(self.queue))
         except EchoMQError as error:

@@ -117,7 +117,7 @@ def on_loop() -> Generator[None]:
 
 
 def close_all() -> None:
-    """Close this thread's connections before the thread exits."""
+    """Close this thread's connections, except for those in an atomic block."""
     if is_set_up():
         with suppress(Exception):  # a connection that fails to close is broken already
             _close(for_good=True)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Callable, Container
 from dataclasses import dataclass, field
+from typing import Any
 
 from echomq.app.client.server_clock import QueueClock, host_clock
 from echomq.app.execution.batches import Batches
@@ -13,6 +14,7 @@ from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.side_threads import SideThreads
 from echomq.app.jobs.middleware import Layer
 from echomq.app.processes.process_pool import ProcessPool
+from echomq.runtime.cancellation import CancelToken
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +45,8 @@ class Host:
     batches: Batches = field(default_factory=Batches)
     pool: ProcessPool | None = None
     """The pool of job processes. If None, every job runs in this process."""
+    interruptible: Callable[[Callable[..., Any], CancelToken], Callable[..., Any]] | None = None
+    """In a job process, wraps the function of a job with `cleanup`, so that a timeout or a cancel raises in it."""
 
     # Settings that decide whether a claimed job may start
     declining: Declining | None = None

@@ -245,7 +245,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
 class ThreadRun:
     """A run of a plain function."""
 
-    __slots__ = ("_active", "_context", "_middleware", "_run")
+    __slots__ = ("_active", "_context", "_middleware", "_run", "function")
 
     def __init__(
         self, run: Run, active: ActiveJob | None, context: JobContext, middleware: MiddlewareRunner | None
@@ -254,6 +254,7 @@ class ThreadRun:
         self._active = active
         self._context = context
         self._middleware = middleware
+        self.function: Callable[..., Any] = run.job.function
 
     def timed_out(self) -> Outcome:
         self._context.leave(outlasted=True)
@@ -270,8 +271,8 @@ class ThreadRun:
         self._context.enter(run.timeout_ms)
         try:
             if middleware is not None:
-                value = middleware.call_in_thread(run.function, args, kwargs, active)
-            elif is_awaitable(value := run.function(*args, **kwargs)):
+                value = middleware.call_in_thread(self.function, args, kwargs, active)
+            elif is_awaitable(value := self.function(*args, **kwargs)):
                 return run.run_async(active, self._context, None, unless_cancelled, (value, active), {})
             if run.memo_state is not None:
                 run.memo_state.check_return()

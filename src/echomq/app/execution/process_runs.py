@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import logging
+from typing import Final
+
+from echomq._system import system
 from echomq.app.execution import timeouts
 from echomq.app.execution.batch_halving import Answers, Member, may_start
 from echomq.app.execution.batches import Batches
@@ -12,12 +16,16 @@ from echomq.app.execution.lifespan import needs_of
 from echomq.app.execution.start_rules import StartRules
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.retry_snooze_discard import Snooze
+from echomq.app.processes.cleanup import Cleanup
 from echomq.app.processes.process_handle import Outcomes
 from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError, ProcessPool
+from echomq.identity.once import Once
 from echomq.protocol.replies import Claimed
 from echomq.runtime.active_jobs import ActiveJob, set_started
 from echomq.runtime.cancellation import CancelToken, RunToken
 from echomq.runtime.outcomes import Lapsed, Mismatched, Outcome
+
+log: Final = logging.getLogger("echomq.worker")
 
 
 class ProcessRuns:
@@ -27,6 +35,7 @@ class ProcessRuns:
         self._pool = pool
         self._rules = rules
         self._batches = batches
+        self._cleanup_warning = Once()
         self.started = 0
         """The number of runs started, excluding jobs that no job process could start."""
 
@@ -71,7 +80,20 @@ class ProcessRuns:
             check=check,
             needs_of=needs_of(run.job),
             takes_place=run.job.defaults.process,
+            cleanup=None if run.job.defaults.cleanup_ms is None else self._cleanup_of(run, token, context),
         )
+
+    def _cleanup_of(self, run: Run, token: CancelToken | None, context: JobContext) -> Cleanup | None:
+        if system.INTERRUPT is not None and isinstance(token, ActiveJob):
+            return Cleanup((run.job.defaults.cleanup_ms or 0) / 1_000, token, lambda: context.limit_ms)
+        if self._cleanup_warning.is_first():
+            log.warning(
+                "cleanup has no effect on %s, which lacks the signal for it: at a timeout or a cancel, the process of "
+                "a job such as %s is killed",
+                system.NAME,
+                run.job.name,
+            )
+        return None
 
     async def _run_in_batch(self, member: Member) -> Outcome:
         try:

@@ -1,7 +1,7 @@
 """Job timeouts: how the limit is set and extended, and the error that a job fails with when it runs over.
 
 * A coroutine runs under a `Limit`, which cancels it. If it ignores the cancellation, it is abandoned.
-* A job process is killed by `ProcessPool.run`.
+* A job process is killed by `ProcessPool.run`. With `cleanup`, its function first gets a `TimeoutError`.
 * A thread cannot be stopped. The consumer times it (`InThread`) and fails the attempt while the function keeps running.
 
 The timer that they share is in `runtime/consumer/deadlines.py`.

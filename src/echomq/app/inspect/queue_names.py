@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, TypeAlias
 
+from echomq.app.payload.encoding import name_in
 from echomq.protocol import discovery, queue_index
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import InvalidInputError, ServerError
+from echomq.protocol.views import handle_view
 
 Scope: TypeAlias = tuple[str, Sequence[str]]
 """Where to look for an app's queues: the prefix of their names, and the queues that the app knows.
@@ -73,3 +75,19 @@ def queue_of(job_id: str, prefix: str, own: Sequence[str]) -> Plan[str | None]:
             f"job {job_id} exists in several queues ({', '.join(sorted(found))}): choose one with queue="
         )
     return found[0] if found else None
+
+
+def queue_of_function(job_id: str, usual: str, is_function: Callable[[str], bool], scope: Scope) -> Plan[str | None]:
+    """Find a job in the `usual` queue of its function, or else in a queue where `is_function` accepts its name.
+
+    A completed job that has left only its result has no name, and is accepted.
+    """
+    if (yield discovery.has_job(usual, job_id)):
+        return usual
+    prefix, own = scope
+    others = [queue for queue in (*own, *(yield from others_listed(prefix, own))) if queue != usual]
+    for queue in (yield from queues_with(job_id, others)):
+        payload: bytes = (yield handle_view.payload(queue, job_id)) or (yield handle_view.kept_payload(queue, job_id))
+        if not payload or is_function(name_in(payload, len(payload)) or ""):
+            return queue
+    return None

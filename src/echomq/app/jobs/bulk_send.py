@@ -12,6 +12,7 @@ from echomq.app.client.sending import BATCH_BYTES, Chunk, Sent, asend_batches, b
 from echomq.app.jobs.flow_tree import CallOrFlow, Flow, as_one
 from echomq.app.jobs.job_function import Bound, handle_of, send_of
 from echomq.identity.errors import EchoMQError, InvalidInputError
+from echomq.identity.interruptions import uninterrupted
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs.admission import Admitted
 
@@ -40,6 +41,7 @@ class EnqueueManyError(EchoMQError):
         return [job for index, job in enumerate(self.jobs) if index not in self.errors]
 
 
+@uninterrupted
 def send_all(mq: Client, bounds: Iterable[CallOrFlow[R]]) -> list[Job[R]]:
     """See `EchoMQ.enqueue_many`."""
     bulk = BulkSend(mq, bounds)

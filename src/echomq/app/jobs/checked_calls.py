@@ -10,6 +10,8 @@ from contextvars import ContextVar
 from functools import wraps
 from typing import Any, Final, TypeVar, cast
 
+from echomq.identity import interruptions
+
 F = TypeVar("F", bound=Callable[..., object])
 
 is_cleaning_up: Final = ContextVar("echomq_is_cleaning_up", default=False)
@@ -24,6 +26,7 @@ def checked(usage: str) -> Callable[[F], F]:
     """Decorate a method such as `step`, to catch wrong arguments, a missing `await` and a call that blocks the loop.
 
     The method's object must have `_mq` and `_memo()`. `usage` is an example of a correct call, for the error message.
+    In a job with `cleanup`, an interruption waits until the method returns.
     """
 
     def decorate(method: F) -> F:
@@ -31,6 +34,9 @@ def checked(usage: str) -> Callable[[F], F]:
 
         @wraps(method)
         def call(self: Any, /, *args: object, **kwargs: object) -> object:
+            if interruptions.is_allowed():
+                with interruptions.Deferral():
+                    return call(self, *args, **kwargs)
             is_cleaning_up.set(sys.exception() is not None)
             if not is_async:
                 self._mq.warn_on_a_loop(method.__name__)

@@ -14,6 +14,7 @@ from echomq.app.jobs.cursor import Cursor, MemoCursor
 from echomq.app.jobs.step_types import close_unused, returned_by
 from echomq.app.payload.memo_values import Signal, checked_signal, words
 from echomq.app.times import Seconds, SpanDict, instant_ms, wait_ms
+from echomq.identity import interruptions
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.validation import MAX_SPAN_MS
 
@@ -63,7 +64,9 @@ class Resumable:
             if not memo.starts(entry, form):
                 close_unused(function, given)
                 return cast("T", memo.restored(entry, form))
-            if inspect.iscoroutine(value := function(*args, **kwargs)):
+            with interruptions.Deferral(defers=False):
+                value = function(*args, **kwargs)
+            if inspect.iscoroutine(value):
                 value.close()
                 memo.die(f"{words(entry)} got a coroutine function: write await job.astep(...)")
             return cast("T", memo.run(memo.keep, entry, form, value))

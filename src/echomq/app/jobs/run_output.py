@@ -18,6 +18,7 @@ from echomq.app.payload.memo_values import MemoValue
 from echomq.app.payload.return_values import NOT_KEPT, return_annotation
 from echomq.app.payload.user_codecs import Codecs
 from echomq.identity.errors import EchoMQError, InvalidInputError
+from echomq.identity.interruptions import uninterrupted
 
 _ITEMS_PER_TURN: Final = 16
 """Yield to the event loop after this many items, so that a generator that never awaits doesn't block it."""
@@ -77,6 +78,7 @@ class _RunOutput(Output):
         self._bytes = 0
         self._writer = OutputWriter(job)
 
+    @uninterrupted
     def add(self, item: object) -> None:
         self._keep(item)
         self._writer.wake_from_thread()

@@ -17,6 +17,7 @@ from echomq.app.payload.unset_fields import Unset, find_unset
 from echomq.app.payload.user_codecs import Codec, decoded, encoded
 from echomq.app.payload.value_errors import reason_without_value
 from echomq.identity.id_format import unix_ms
+from echomq.identity.interruptions import uninterrupted
 from echomq.identity.text import cut
 from echomq.protocol.errors import PayloadTooLargeError
 from echomq.protocol.validation import MAX_MS, MAX_PAYLOAD, MAX_SPAN_MS
@@ -77,6 +78,7 @@ _decode: Final = msgspec.json.Decoder(Envelope).decode
 _decode_body: Final = msgspec.json.Decoder(_Body).decode
 
 
+@uninterrupted
 def encode(
     arguments: Arguments,
     args: tuple[object, ...],

@@ -20,6 +20,7 @@ from echomq.app.payload.return_values import NOT_KEPT, ReturnValue
 from echomq.app.payload.unset_fields import Unset, find_unset, restore_unset
 from echomq.app.payload.user_codecs import Codecs
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.interruptions import uninterrupted
 from echomq.protocol.limits import MAX_STEP_NAME
 from echomq.protocol.validation import new_name
 
@@ -148,6 +149,7 @@ def unset_bytes(data: bytes) -> int:
     return data.find(b" ") + 1 if data.startswith(_UNSET_PREFIX) else 0
 
 
+@uninterrupted
 def signal_value(signal: Signal[T], value: T, codecs: Codecs, max_bytes: int, losses: LossWarnings) -> bytes:
     """Encode a signal's value. Raises `InvalidInputError` unless it has the signal's type."""
     what = f"signal {checked_signal(signal).name!r}"

@@ -164,11 +164,17 @@ class JobProcess:
             self.jobs += 1
             self.job = claimed.id
             self._send("run", queue, tuple(claimed))
-        outcome = await self._outcome(on_extend)
+        outcome = await self.outcome(on_extend)
         self.jobs -= sum(
             type(each) is Mismatched for each in (outcome.each if type(outcome) is Outcomes else [outcome])
         )
         return outcome
+
+    def interrupt(self, reason: str, *, is_timeout: bool = False) -> None:
+        """Tell the process that its job is cancelled, or has timed out."""
+        # Only a job with `cleanup` gets the third member. The others may run in a process of release 0.6, after a
+        # rollback on disk.
+        self._cancels.send(reason, self._runs, *([True] if is_timeout else []))
 
     async def cancel(self, limit_s: float = CANCEL_S) -> Outcome | None:
         """Cancel the job, and return its outcome if that arrives within `limit_s`. Otherwise kill the process."""
@@ -176,10 +182,10 @@ class JobProcess:
             return None
         outcome = None
         try:
-            self._cancels.send("the job is to end", self._runs)
+            self.interrupt("the job is to end")
             with suppress(TimeoutError, JobProcessDiedError):
                 async with asyncio.timeout(limit_s):
-                    outcome = await self._outcome()
+                    outcome = await self.outcome()
         finally:
             if outcome is None:
                 self.kill("its job did not stop when it was cancelled")
@@ -215,7 +221,8 @@ class JobProcess:
     def is_usable(self) -> bool:
         return not (self.is_killed or self.exited.done())
 
-    async def _outcome(self, on_extend: Callable[[int], None] = ignore_extension) -> Outcome:
+    async def outcome(self, on_extend: Callable[[int], None] = ignore_extension) -> Outcome:
+        """Wait for the outcome of the running job. Raises `JobProcessDiedError` if the process dies."""
         kind, *rest = await self._frame()
         while kind == "more":
             on_extend(*rest)

@@ -36,11 +36,6 @@ class JobDigests:
             }
         return self._imported
 
-    def main_name(self, name: str) -> str:
-        """Return the name of the job that an alias or another import path refers to, or else `name`."""
-        job = self._names.get(name)
-        return name if job is None else job.name
-
     def _digest_of(self, job: JobFunction[..., Any]) -> str:
         arguments: list[Arguments] = []
         with suppress(Exception):  # a bad definition is reported when the job runs

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from itertools import chain
 from types import MappingProxyType
 from typing import Final, TypeAlias
+from uuid import UUID
 
 import msgspec
 from msgspec.structs import replace
@@ -173,9 +174,9 @@ def with_lane_rule(call: Call[Admitted], rule: str) -> Call[Admitted]:
     return replace(call, args=(*call.args, "lane_rule", rule))
 
 
-def check_own_id(what: str, text: str) -> str:
-    """Return an own id. Raises `InvalidInputError` unless it is printable text within the limit."""
-    return new_name(what, text, MAX_OWN_ID)
+def check_own_id(what: str, text: str | UUID) -> str:
+    """Return an own id as text. Raises `InvalidInputError` unless it is a UUID, or printable text within the limit."""
+    return new_name(what, str(text) if isinstance(text, UUID) else text, MAX_OWN_ID)
 
 
 def holder_of(queue: str, own_id: str) -> Call[str | None]:

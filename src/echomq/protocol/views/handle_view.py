@@ -31,6 +31,12 @@ def payload(queue: str, job_id: str) -> Call[bytes]:
     return Call("job payload", (row,), ("payload",), _payload, command="HGET", subject=job_id)
 
 
+def kept_payload(queue: str, job_id: str) -> Call[bytes]:
+    """Return the payload of a completed job; empty unless the job keeps its info."""
+    info = keys(queue).subkey(check_job(job_id), "info")
+    return Call("kept payload", (info,), ("payload",), _payload, command="HGET", subject=job_id)
+
+
 def progress_value(text: str | None, *, number: bool) -> float | str | None:
     """Decode a job's stored progress, as a number if its `number` flag is set.
 

@@ -97,6 +97,8 @@ class Runner:
         self._abandons = abandons
         self.threaded: set[ActiveJob] = set()
         """Jobs whose function is in a thread, which nothing can interrupt."""
+        self.with_cleanup = set[ActiveJob]()
+        """Jobs that are not abandoned after a cancellation, because their handler limits the time itself."""
         self.deadlines = Deadlines(self._loop)
         """The timeouts of the running jobs."""
         self.timed_out_jobs = set[ActiveJob]()
@@ -139,7 +141,7 @@ class Runner:
 
     def abandon(self, active: ActiveJob, outcome: Outcome, after: str) -> None:
         """End a job whose coroutine won't stop, and free its slot. `after` is "timeout" or "cancellation"."""
-        if not self._abandons or active.task is None or active.outcome is not None:
+        if not self._abandons or active.task is None or active.outcome is not None or active in self.with_cleanup:
             return
         log.error(
             "job %s is still running %g s after its %s, because its coroutine catches CancelledError or is slow to "

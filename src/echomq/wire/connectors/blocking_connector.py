@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Final, Literal, TypeAlias, TypeVar, Unpack, ca
 from weakref import WeakSet
 
 from echomq.identity.forks import notice_fork, on_fork
+from echomq.identity.interruptions import uninterrupted
 from echomq.identity.minter import minter
 from echomq.identity.text import counted
 from echomq.protocol.backoff import delay_ms
@@ -149,6 +150,7 @@ class Connector:
 
     # Methods that send calls and subscribe to channels
 
+    @uninterrupted
     def run(self, work: Call[T] | Plan[T], *, timeout: Timeout = DEFAULT) -> T:
         """Run a call or a plan and return its result.
 
@@ -218,6 +220,7 @@ class Connector:
             raise reply.value
         return cast("Admission", reply.value)
 
+    @uninterrupted
     def run_many(self, calls: Iterable[Call[T]], *, timeout: Timeout = DEFAULT) -> list[T | EchoMQError]:
         """Run the calls and return their results in order. Errors (see `run`) are returned instead of raised.
 
@@ -244,6 +247,7 @@ class Connector:
                 _fail_each(dict.fromkeys(round_trip, error))
         return [cast("T | EchoMQError", reply.value) for reply in replies]
 
+    @uninterrupted
     def execute(self, *words: Arg, timeout: Timeout = DEFAULT) -> Reply:
         """Send a raw command and return its reply.
 
@@ -517,6 +521,7 @@ class Connector:
 
     # Methods that open and close the connector
 
+    @uninterrupted
     def open(self) -> None:
         """Connect now, trying once unless `patience` applies. Raises `ConnectError` or `FenceError` on failure."""
         notice_fork()

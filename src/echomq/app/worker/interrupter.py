@@ -1,0 +1,88 @@
+"""Raises a timeout or a cancel in the function of a job with `cleanup`, in the main thread of its job process.
+
+The worker's side is `processes/cleanup.py`. `identity/interruptions.py` says where the exception may be raised.
+"""
+
+from __future__ import annotations
+
+import signal
+import threading
+import time
+from collections.abc import Callable
+from typing import Any, Final
+
+from echomq._system import system
+from echomq.app.execution import django_connections
+from echomq.app.jobs.retry_snooze_discard import Cancelled
+from echomq.identity import interruptions
+from echomq.runtime.cancellation import HANDED_BACK, CancelToken
+
+_FIRST_REPEAT_S: Final = 0.25
+_TIME_IS_OVER: Final = "its time is over"
+
+
+class Interrupter:
+    """Interrupts each run of a job process at most once. `run_number` returns the number of the current run."""
+
+    def __init__(self, run_number: Callable[[], int]) -> None:
+        self._run_number = run_number
+        self._request: tuple[int, Exception | None] = 0, None
+
+    def _due_error(self) -> Exception | None:
+        """Return the exception that was requested for the current run, if any."""
+        number, error = self._request
+        return error if number == self._run_number() else None
+
+    def request(self, number: int, error: Exception) -> None:
+        """Raise `error` in that run's function, unless the run has had a request. Call this in another thread."""
+        if self._request[0] != number:
+            self._request = number, error
+            if interruptions.thread is not None:
+                threading.Thread(target=self._send_signals, name="echomq interrupter", daemon=True).start()
+
+    def _send_signals(self) -> None:
+        # Repeat the signal, because Python misses one that arrives just before a blocking system call. But double
+        # the pause each time: C code such as psycopg's restarts its wait at a signal, and lets Python handle the signal
+        # only when a wait has passed undisturbed.
+        pause_s = _FIRST_REPEAT_S
+        while system.INTERRUPT and (thread := interruptions.thread) is not None and self._due_error() is not None:
+            signal.pthread_kill(thread, system.INTERRUPT)
+            time.sleep(pause_s)
+            pause_s *= 2
+
+    def around(self, function: Callable[..., Any], token: CancelToken) -> Callable[..., Any]:
+        """Return a function that calls `function` and lets it be interrupted."""
+        on_grant = token.on_grant
+
+        @interruptions.uninterrupted
+        def extend(more_ms: int) -> None:
+            if self._due_error() is not None:
+                raise Cancelled(_TIME_IS_OVER)
+            if on_grant is not None:
+                on_grant(more_ms)
+
+        def call(*args: object, **kwargs: object) -> object:
+            if system.INTERRUPT is None or threading.current_thread() is not threading.main_thread():
+                return function(*args, **kwargs)
+            signal.signal(system.INTERRUPT, _on_signal)
+            token.on_grant = extend
+            try:
+                interruptions.begin(self._due_error)
+                value = function(*args, **kwargs)
+            except Cancelled as error:
+                if error.reason == _TIME_IS_OVER and (timeout := self._due_error()) is not None:
+                    raise timeout from None  # a refused `extend()` must not cost the job its retries
+                raise
+            finally:
+                if was_interrupted := interruptions.end():
+                    django_connections.close_all()  # an interrupted query leaves its connection unusable
+            # An `except Exception` in the function must not complete a job that its worker is handing back.
+            if was_interrupted and isinstance(cancel := self._due_error(), Cancelled) and cancel.reason in HANDED_BACK:
+                raise cancel
+            return value
+
+        return call
+
+
+def _on_signal(*_: object) -> None:
+    interruptions.raise_if_due()
