@@ -72,7 +72,10 @@ def _set_deferred(is_deferred: bool) -> None:
 
 
 def uninterrupted(function: Callable[P, T]) -> Callable[P, T]:
-    """Decorate a function so that an interruption waits until it has returned or raised."""
+    """Decorate a function so that an interruption waits until it has returned or raised.
+
+    The functions on the path of a send check `thread` themselves, because this wrapper would slow a send by 5 %.
+    """
 
     @wraps(function)
     def call(*args: P.args, **kwargs: P.kwargs) -> T:

@@ -16,8 +16,8 @@ from echomq.app.payload.signature import Arguments
 from echomq.app.payload.unset_fields import Unset, find_unset
 from echomq.app.payload.user_codecs import Codec, decoded, encoded
 from echomq.app.payload.value_errors import reason_without_value
+from echomq.identity import interruptions
 from echomq.identity.id_format import unix_ms
-from echomq.identity.interruptions import uninterrupted
 from echomq.identity.text import cut
 from echomq.protocol.errors import PayloadTooLargeError
 from echomq.protocol.validation import MAX_MS, MAX_PAYLOAD, MAX_SPAN_MS
@@ -78,7 +78,6 @@ _decode: Final = msgspec.json.Decoder(Envelope).decode
 _decode_body: Final = msgspec.json.Decoder(_Body).decode
 
 
-@uninterrupted
 def encode(
     arguments: Arguments,
     args: tuple[object, ...],
@@ -92,6 +91,9 @@ def encode(
 
     `more` has the envelope fields set by options (protocol §13).
     """
+    if interruptions.thread is not None and interruptions.is_allowed():
+        with interruptions.Deferral():
+            return encode(arguments, args, kwargs, more, codec=codec, max_bytes=max_bytes)
     checked = arguments.encode_arguments(args, kwargs)
     unset = find_unset(args, kwargs) if arguments.has_models else None
     if checked:

@@ -22,6 +22,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias, TypeVar, Unpack, cast
 from weakref import WeakSet
 
+from echomq.identity import interruptions
 from echomq.identity.forks import notice_fork, on_fork
 from echomq.identity.interruptions import uninterrupted
 from echomq.identity.minter import minter
@@ -150,7 +151,6 @@ class Connector:
 
     # Methods that send calls and subscribe to channels
 
-    @uninterrupted
     def run(self, work: Call[T] | Plan[T], *, timeout: Timeout = DEFAULT) -> T:
         """Run a call or a plan and return its result.
 
@@ -160,6 +160,9 @@ class Connector:
         `ConnectError` or `FenceError` if it cannot connect, and `DisconnectedError` if the connection is lost; that
         error's `sent` says whether the call may have run.
         """
+        if interruptions.thread is not None and interruptions.is_allowed():
+            with interruptions.Deferral():
+                return self.run(work, timeout=timeout)
         self._renew_node_lease()
         if isinstance(work, Call):
             return self._run_one(work, timeout)
