@@ -6,6 +6,8 @@ import gzip
 import os
 import re
 import signal
+import subprocess
+import sys
 import threading
 from collections.abc import Iterator
 from contextlib import closing
@@ -478,6 +480,19 @@ mq.job(name="fails_apart", max_attempts=1, process=True)(fail)
 
 
 @pytest.mark.slow
+@pytest.mark.slow
+def test_template_ends_quietly_if_its_parent_dies_before_it_reads_the_report() -> None:
+    require_linux("--preload")
+    program = """
+import os, select
+from echomq.app.processes.template_process import fork_template
+template = fork_template(print)
+select.select([template._requests], [], [])
+os._exit(0)
+"""
+    assert subprocess.run([sys.executable, "-c", program], capture_output=True, check=True).stderr == b""
+
+
 def test_preload_is_refused_with_reload() -> None:
     done = cli("worker", "tasks:mq", "--preload", "--reload")
     assert done.returncode == 2

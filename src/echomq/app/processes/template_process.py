@@ -76,7 +76,9 @@ class _TemplateLoop:
         with Path(os.devnull).open("rb") as devnull:
             os.dup2(devnull.fileno(), 0)
         # EchoMQ has closed its own connections at the fork, so these are the app's.
-        inbox.send(os.fsencode(", ".join(sorted(set(self._connections.drop()))))[: REPORT_BYTES - 1] + b"\n")
+        report = os.fsencode(", ".join(sorted(set(self._connections.drop()))))
+        with suppress(ConnectionError):  # the parent is gone
+            inbox.send(report[: REPORT_BYTES - 1] + b"\n")
         self._exits, self._wakeup = socket.socketpair()
         self._wakeup.setblocking(False)
         signal.set_wakeup_fd(self._wakeup.fileno(), warn_on_full_buffer=False)
@@ -92,7 +94,10 @@ class _TemplateLoop:
             for pid, child in tuple(self._children.items()):
                 self._check(pid, child, is_abandoned=child.status.fileno() in ready)
             if self._inbox.fileno() in ready:
-                request, fds, _, _ = socket.recv_fds(self._inbox, MESSAGE_BYTES, _MAX_FDS)
+                try:
+                    request, fds, _, _ = socket.recv_fds(self._inbox, MESSAGE_BYTES, _MAX_FDS)
+                except ConnectionResetError:  # the other end was closed with the report unread
+                    break
                 if not request:
                     break
                 self._answer(request, fds)
