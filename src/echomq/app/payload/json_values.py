@@ -213,11 +213,20 @@ def enc_hook(value: object) -> object:
         try:
             text = cast("_Model", value).model_dump_json(by_alias=True, round_trip=True, warnings=False)
         except ValueError as error:
-            if " utf-8 " in str(error):  # "invalid utf-8 sequence" or "incomplete utf-8 byte sequence"
+            if _has_binary_bytes(cast("_Model", value)):
                 raise NotJsonError(f"{with_article(kind)} has {_BINARY_IN_MODEL}") from error
             raise
         return msgspec.Raw(text.encode())
     return written(value)
+
+
+def _has_binary_bytes(model: _Model) -> bool:
+    """Whether a model can't be written because of bytes that are not UTF-8. `model_dump_json` has no class for that."""
+    try:
+        model.model_dump(mode="json", warnings=False)
+    except ValueError as error:
+        return isinstance(error, UnicodeDecodeError)
+    return False
 
 
 def dec_hook(annotation: object, value: object) -> object:
