@@ -324,7 +324,7 @@ def overview(queue: str, *, seen: QueueView | None = None, sample: int | None = 
     in_lanes = yield from together(_backlog(queue, lane_sample) for lane_sample in samples)
     failing = yield from failing_jobs.summary(queue, found, (backlog.due_ms for backlog in in_lanes))
     blocked = (yield blocked_schedules.read(queue)) if found.blocked_entries and not found.paused else ()
-    declined = (yield declined_view.read(queue)) if found.declined_lists else NO_DECLINED_JOBS
+    declined = (yield declined_view.read(queue)) if found.has_declined_lists else NO_DECLINED_JOBS
     result = QueueOverview(
         queue, found, tuple(in_lanes), estimated, failing, blocked_schedules=blocked, declined=declined
     )

@@ -105,8 +105,8 @@ class QueueView:
     """The latest due time of a retrying job that may have been dropped from `metrics:failing`, which is capped."""
     died_dropped_ms: int | None
     """The time of the latest death that was dropped from `metrics:died`, which is capped."""
-    declined_lists: int
-    """The number of lists of declined jobs. If it is 0, no job is delayed by a decline."""
+    has_declined_lists: bool
+    """Whether there are lists of declined jobs. If not, no job is delayed by a decline."""
 
     @property
     def schedules(self) -> int:
@@ -240,7 +240,7 @@ def _queue_view(reply: Reply) -> QueueView:
         due_maybe_held=as_int(items[34]),
         failing_dropped_ms=score_ms(items[35]),
         died_dropped_ms=score_ms(items[36]),
-        declined_lists=as_int(items[37]),
+        has_declined_lists=bool(as_int(items[37])),
         paused="paused" in meta,
         settings=_settings(meta),
     )

@@ -5,6 +5,7 @@
 -- returns how many of the jobs are in `schedule`; how many could start under the pauses and limits of their lanes; and
 --   the id and the due time of the longest-waiting job that could start, or '' and 0
 -- @include now
+-- @include best_effort
 -- @include declined_job
 -- @include lane_wait
 -- @include lane_rate_room
@@ -49,7 +50,7 @@ local function lane_room(group, lane)
   return within_rate(rate, math.max(math.min(lane.jobs, room), 0))
 end
 
-local lists = redis.call('ZRANGE', base .. 'declined', 0, SAMPLE - 1, 'REV')
+local lists = best_effort('ZRANGE', base .. 'declined', 0, SAMPLE - 1, 'REV') or {}
 for _, list in ipairs(lists) do pcall(count_list, base .. 'declined:' .. list, math.ceil(SAMPLE / #lists)) end
 
 local servable, first = 0, { oldest = '', due_ms = math.huge }

@@ -12,7 +12,7 @@
 --   the unexpired entries of completed:ends; the cancelled count; the due entries of metrics:blocked; the number of due
 --   jobs and schedules; the number of flows and callbacks that a worker must finish; 1 if every live worker has a load
 --   problem; 1 if the queue is an incomplete copy; the number of due jobs, or 0 if glimit is empty; the highest
---   score that metrics:failing may have dropped, and the same for metrics:died, or ''; the number of lists of
+--   score that metrics:failing may have dropped, and the same for metrics:died, or ''; 1 if there are lists of
 --   declined jobs; then field, value ... of meta. Here cron includes plans.
 -- @include now
 -- @include key_prefix
@@ -101,6 +101,6 @@ local lowest = (best_effort('ZRANGE', base .. 'metrics:failing', -200, -200, 'WI
 if lowest and tonumber(lowest) > (tonumber(dropped or nil) or 0) then dropped = lowest end
 add(dropped or '')
 add(redis.call('HGET', base .. 'metrics:failed', 'died_dropped') or '')
-add(best_effort('ZCARD', base .. 'declined') or 0)
+add(redis.call('EXISTS', base .. 'declined'))
 for _, each in ipairs(redis.call('HGETALL', base .. 'meta')) do add(each) end
 return out
