@@ -5,7 +5,7 @@ from importlib import import_module
 
 import pytest
 
-from echomq import EchoMQ, InvalidInputError, metrics
+from echomq import EchoMQ, InvalidInputError, flow, metrics
 from echomq.app.worker.interrupter import Interrupter
 from echomq.errors import JobDefinitionError
 from echomq.protocol.keys import keys
@@ -184,6 +184,28 @@ def leave_subprocess():
     wait_until(lambda: job.state() == "dead")
     assert job.info().error.startswith("TimeoutError: not done after 10 ms; its process was killed")
     wait_until(lambda: not any(map(alive, noted(tmp_path / "subprocess")[0])))
+
+
+@pytest.mark.slow
+def test_flow_continues_only_after_a_child_that_catches_its_timeout(start, mq):
+    more = """
+@mq.job(name="child", **times_out)
+def child(catches: bool) -> str:
+    try:
+        hang()
+    except TimeoutError:
+        if not catches:
+            raise
+    return "partial"
+
+@mq.job(name="parent")
+def parent(): ...
+"""
+    parent, child = mq.remote("parent"), mq.remote("child")
+    caught, uncaught = (flow(parent.s(), [child.s(catches)]).enqueue() for catches in (True, False))
+    assert start(more, "--burst", "--concurrency=1").wait() == 0
+    assert (caught.children[0].job.get(0), caught.job.state()) == ("partial", "completed")
+    assert (uncaught.children[0].job.state(), uncaught.job.state()) == ("dead", "dead")
 
 
 @pytest.mark.slow
