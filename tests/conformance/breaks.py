@@ -9,7 +9,7 @@ from hashlib import sha1
 import pytest
 
 from echomq.conformance import every
-from echomq.protocol.scripts import registered
+from echomq.protocol import scripts
 
 
 @dataclass(frozen=True)
@@ -237,9 +237,7 @@ BREAKS = [
 def damage(monkeypatch: pytest.MonkeyPatch, broken: Break) -> None:
     every()
     changed = 0
-    for script in registered():
-        if broken.scripts and script.name not in broken.scripts:
-            continue
+    for script in map(scripts.script, broken.scripts) if broken.scripts else scripts.registered():
         text, count = re.subn(broken.pattern, lambda _: broken.replacement, script.source)
         if count:
             changed += 1

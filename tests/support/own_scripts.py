@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from collections import deque
+
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.replies import as_int
 from echomq.protocol.scripts import Script
+from echomq.wire.pipeline import PendingCall, Pipeline
+from echomq.wire.resp import pack
 
 
 class TextScript(Script):
-    """An inline script. It is not registered, so the handshake does not load it."""
+    """An inline script."""
 
     def __init__(self, name: str, text: str) -> None:
         super().__init__(name)
@@ -27,6 +31,16 @@ class Waiter:
 
     def done(self) -> bool:
         return self.left
+
+
+def having_run(*scripts: Script) -> Pipeline[Waiter]:
+    """Return a pipeline on which each of these scripts has already run."""
+    pipeline: Pipeline[Waiter] = Pipeline()
+    for script in scripts:
+        call = Call("run", (), (), as_int, script=script)
+        pipeline.take(deque([PendingCall(call, Waiter(), pack(call))]))
+        pipeline.feed(b":1\r\n")
+    return pipeline
 
 
 COUNT = TextScript("count", "return redis.call('INCRBY', KEYS[1], ARGV[1])")

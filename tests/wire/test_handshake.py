@@ -180,11 +180,30 @@ def test_connect_writes_nothing_on_a_fence_mismatch(server: Server) -> None:
 # Scripts
 
 
-def test_connecting_loads_every_registered_script(server: Server) -> None:
-    with connect(server.url) as conn:
-        shas = [script.sha for script in registered()]
-        assert len(shas) > 0
-        assert conn.execute("SCRIPT", "EXISTS", *shas) == [1] * len(shas)
+def loaded_scripts(conn) -> set[str]:
+    found = conn.execute("SCRIPT", "EXISTS", *(script.sha for script in registered()))
+    return {script.name for script, exists in zip(registered(), found, strict=True) if exists}
+
+
+def test_only_the_scripts_that_are_called_are_loaded(server: Server, queue: str) -> None:
+    with connect(server.url, lease_node=False) as conn:
+        assert loaded_scripts(conn) == set()
+        conn.admit(queue, conn.mint(), b"")
+        assert loaded_scripts(conn) == {"enqueue"}
+
+
+@pytest.mark.parametrize("rule", ["-script", "-script|load"])
+def test_user_who_may_not_load_scripts_sends_their_source(start_server: StartServer, rule: str) -> None:
+    server = start_server()
+    with connect(with_user(server, "~*", "+@all", rule)) as conn, server.client() as client:
+        assert conn.run_many([count("q") for _ in range(50)]) == list(range(1, 51))
+        assert client.calls()["eval"] == 1
+
+
+def test_user_who_may_neither_load_nor_send_scripts_gets_the_server_s_refusal(start_server: StartServer) -> None:
+    url = with_user(start_server(), "~*", "+@all", "-script", "-eval")
+    with connect(url, lease_node=False) as conn, pytest.raises(ServerError, match=r"NOPERM.*'eval'"):
+        conn.run(count("q"))
 
 
 def test_unloaded_script_is_loaded_by_its_first_call(server: Server, queue: str) -> None:

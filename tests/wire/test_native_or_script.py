@@ -338,6 +338,7 @@ def test_promoting_a_lane_job_falls_back_to_the_script_transparently(
     start_server: StartServer, queue: str, run_calls: RunCalls, wire: Wire
 ) -> None:
     server = start_server(module=True)
+    assert run_calls(server, [jobs.promote(queue)], 4) == [0]  # loads the script
     job_id = grouped_due(server, queue)
     before = calls_of(server, "evalsha")[0]
     assert run_calls(server, [jobs.promote(queue)], wire) == [1]

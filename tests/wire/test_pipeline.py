@@ -14,7 +14,7 @@ from echomq.wire.calls import check_command
 from echomq.wire.pipeline import PendingCall, Pipeline, outcome
 from echomq.wire.resp import ErrorReply, pack, raw
 from echomq.wire.server_limits import Limits
-from support.own_scripts import NOSCRIPT, TextScript, Waiter
+from support.own_scripts import NOSCRIPT, TextScript, Waiter, having_run
 
 A = TextScript("a", "return 1")
 B = TextScript("b", "return 2")
@@ -61,7 +61,7 @@ def test_call_cancelled_after_sending_still_consumes_its_reply() -> None:
 
 
 def test_noscript_calls_are_resent_in_order_after_one_load_per_script() -> None:
-    pipeline: Pipeline[Waiter] = Pipeline()
+    pipeline = having_run(A, B)
     a1, b1, get, a2 = scripted(A, "a1"), scripted(B, "b1"), plain("get"), scripted(A, "a2")
     pipeline.take(deque([a1, b1, get, a2]))
     newer = deque([plain("newer")])
@@ -162,9 +162,34 @@ def test_a_script_that_cannot_be_loaded_fails_its_calls_with_the_reason() -> Non
     pipeline.take(deque([scripted(A, "a1")]))
     pipeline.feed(NOSCRIPT)
     pipeline.take(deque())
-    [(_, answer)] = pipeline.feed(b"-NOPERM no rights\r\n" + NOSCRIPT)
+    [(_, answer)] = pipeline.feed(b"-ERR the proxy has failed\r\n" + NOSCRIPT)
     assert isinstance(answer, ErrorReply)
-    assert "NOPERM no rights" in answer.text
+    assert "ERR the proxy has failed" in answer.text
+    pipeline.take(deque([later := scripted(A, "a2")]))
+    assert pipeline.feed(NOSCRIPT) == []
+    assert pipeline.take(deque()) == pack(raw("SCRIPT", "LOAD", A.source)) + later.packed, "a later call tries again"
+
+
+def test_calls_of_one_script_wait_for_its_first_reply() -> None:
+    """Otherwise another client could load the script between the first two calls, and the second would run first."""
+    pipeline: Pipeline[Waiter] = Pipeline()
+    first, *others = waiting = deque(scripted(A, name) for name in ("a1", "a2", "a3"))
+    for each in waiting:
+        each.ordered = True
+    assert pipeline.take(waiting) == first.packed
+    pipeline.feed(NOSCRIPT)
+    assert pipeline.take(waiting) == pack(raw("SCRIPT", "LOAD", A.source)) + first.packed
+    pipeline.feed(b"$2\r\nab\r\n-EMQSTALE a refusal also shows that the script is loaded\r\n")
+    assert pipeline.take(waiting) == b"".join(each.packed for each in others)
+
+
+def test_script_of_an_unordered_call_is_loaded_ahead_once_if_calls_follow() -> None:
+    pipeline: Pipeline[Waiter] = Pipeline()
+    calls = [scripted(A, "a1"), scripted(A, "a2"), scripted(B, "b")]
+    packed = b"".join(each.packed for each in calls)
+    assert pipeline.take(deque(calls)) == pack(raw("SCRIPT", "LOAD", A.source)) + packed
+    assert subjects(pipeline.feed(b"$2\r\nab\r\n:1\r\n:2\r\n:3\r\n")) == [("a1", 1), ("a2", 2), ("b", 3)]
+    assert pipeline.take(deque(calls)) == packed
 
 
 def test_call_fails_after_three_noscript_replies() -> None:

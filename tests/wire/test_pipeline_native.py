@@ -13,7 +13,7 @@ from echomq.wire.handshake import ConnectionTerms
 from echomq.wire.pipeline import PendingCall, Pipeline
 from echomq.wire.resp import ErrorReply, pack, raw
 from echomq.wire.server_limits import Limits
-from support.own_scripts import NOSCRIPT, Waiter
+from support.own_scripts import NOSCRIPT, Waiter, having_run
 
 PROMOTE, DELAY, CLAIM = script("promote"), script("delay"), script("claim")
 NATIVE = frozenset({PROMOTE, DELAY})
@@ -23,8 +23,10 @@ UNKNOWN = b"-ERR unknown command 'EMQ.PROMOTE', with args beginning with: '2'\r\
 FORBIDDEN = b"-NOPERM User mail has no permissions to run the 'emq.promote' command\r\n"
 
 
-def pipe_on(native: frozenset[Script] = NATIVE, *, falls_back: bool = True) -> Pipeline[Waiter]:
-    pipeline: Pipeline[Waiter] = Pipeline()
+def pipe_on(
+    native: frozenset[Script] = NATIVE, *, falls_back: bool = True, loaded: tuple[Script, ...] = ()
+) -> Pipeline[Waiter]:
+    pipeline = having_run(*loaded)
     pipeline.apply_terms(ConnectionTerms(Limits(), native, falls_back))
     return pipeline
 
@@ -49,7 +51,7 @@ def answers(pipeline: Pipeline[Waiter], data: bytes) -> list[tuple[str, object]]
 
 def test_only_scripts_with_a_native_command_are_sent_natively() -> None:
     promote, claim, get = entry(PROMOTE, "p"), entry(CLAIM, "c"), entry(None, "g")
-    sent = pipe_on().take(deque([promote, claim, get]))
+    sent = pipe_on(loaded=(CLAIM,)).take(deque([promote, claim, get]))
     assert sent == packed(promote, native=True) + packed(claim, native=False) + packed(get, native=False)
     assert b"EMQ.PROMOTE" in sent
 
@@ -58,7 +60,7 @@ def test_natively_packed_call_is_sent_as_a_script_if_the_command_is_missing() ->
     waiting = [entry(PROMOTE, "p"), entry(DELAY, "d")]
     for each in waiting:
         each.switch_wire()
-    sent = pipe_on(frozenset({DELAY})).take(deque(waiting))
+    sent = pipe_on(frozenset({DELAY}), loaded=(PROMOTE,)).take(deque(waiting))
     assert sent == packed(waiting[0], native=False) + packed(waiting[1], native=True)
 
 
@@ -92,7 +94,7 @@ def test_fallback_script_is_loaded_after_noscript() -> None:
 
 @pytest.mark.parametrize("error", [UNKNOWN, FORBIDDEN], ids=["unknown", "forbidden"])
 def test_auto_switches_to_the_script_for_an_unknown_or_denied_command(error: bytes) -> None:
-    pipeline = pipe_on()
+    pipeline = pipe_on(loaded=(PROMOTE,))
     p1, p2, d = entry(PROMOTE, "p1"), entry(PROMOTE, "p2"), entry(DELAY, "d")
     pipeline.take(deque([p1, p2, d]))
     assert answers(pipeline, error + error + b":1\r\n") == [("d", 1)]
@@ -114,7 +116,7 @@ def test_wire_6_returns_unknown_or_denied_command_errors_to_the_caller(error: by
 
 
 def test_ordinary_errors_reach_the_caller_without_a_fallback() -> None:
-    pipeline = pipe_on()
+    pipeline = pipe_on(loaded=(CLAIM,))
     pipeline.take(deque([entry(DELAY, "d"), entry(None, "g"), entry(CLAIM, "c"), entry(DELAY, "k")]))
     texts = ["EMQSTATE delay not active", "ERR unknown command 'GET'", "EMQSTATE x not native", "ERR x not native"]
     found = answers(pipeline, b"".join(b"-" + text.encode() + b"\r\n" for text in texts))
@@ -166,8 +168,7 @@ def test_fallback_in_one_queue_does_not_affect_another() -> None:
 
 
 def test_call_that_may_fall_back_is_sent_as_a_script_unless_it_is_the_last_for_its_queue() -> None:
-    pipeline = pipe_on()
-    pipeline.apply_terms(ConnectionTerms(Limits(), NATIVE, falls_back=True, loaded=(PROMOTE, CLAIM)))
+    pipeline = pipe_on(loaded=(PROMOTE, CLAIM))
     p, c, d = entry(PROMOTE, "p", ordered=True), entry(CLAIM, "c", ordered=True), entry(DELAY, "d", ordered=True)
     assert pipeline.take(deque([p, c, d])) == packed(p, native=False) + packed(c, native=False) + packed(d, native=True)
 
@@ -197,10 +198,10 @@ def test_calls_wait_behind_a_script_only_while_it_is_not_known_to_be_loaded() ->
 
     c, c2, get = round_trip()
     waiting = deque([c, c2, get])
-    assert pipeline.take(waiting) == c.packed + c2.packed
-    assert answers(pipeline, b":1\r\n:2\r\n") == [("c", 1), ("c2", 2)]
-    assert pipeline.take(waiting) == get.packed
-    assert answers(pipeline, b":3\r\n") == [("get", 3)]
+    assert pipeline.take(waiting) == c.packed
+    assert answers(pipeline, b":1\r\n") == [("c", 1)]
+    assert pipeline.take(waiting) == c2.packed + get.packed
+    assert answers(pipeline, b":2\r\n:3\r\n") == [("c2", 2), ("get", 3)]
     assert pipeline.take(deque(round_trip())) == c.packed + c2.packed + get.packed
     assert answers(pipeline, NOSCRIPT + NOSCRIPT + b":3\r\n") == [("get", 3)]
     load = pack(raw("SCRIPT", "LOAD", CLAIM.source))

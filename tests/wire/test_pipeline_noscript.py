@@ -9,9 +9,11 @@ from typing import Any
 
 import pytest
 
+from echomq import EchoMQ
 from echomq.protocol.call import Call
 from echomq.protocol.errors import EchoMQError, ServerError
 from echomq.wire import aconnect, connect
+from support.apps import burst
 from support.own_scripts import TextScript, append, count, flush_scripts, key, note
 from support.servers import Server
 
@@ -139,3 +141,36 @@ def test_cancelled_call_is_not_resent_after_noscript(server: Server, queue: str)
     asyncio.run(run())
     with server.client() as client:
         assert client.execute("MGET", key(queue, "gone"), key(queue, "kept")) == [None, b"1"]
+
+
+async def test_unordered_calls_of_one_round_trip_keep_their_order_if_a_script_is_missing(
+    server: Server, queue: str
+) -> None:
+    """A worker's claim must not overtake the sweep, the promotion or the recall before it."""
+    async with aconnect(server.url) as conn:
+        calls = (note(queue, "1", NOTES[0]), append(queue, "2"), note(queue, "3", NOTES[1]), append(queue, "4"))
+        await asyncio.gather(*(conn.submit(call, ordered=False) for call in calls))
+    assert notes(server, queue) == "1234"
+
+
+@pytest.mark.parametrize("total", [1, 3])
+def test_worker_keeps_the_info_of_its_first_jobs_on_a_server_without_scripts(
+    server: Server, queue: str, total: int
+) -> None:
+    """The info is written just before the completion, whose script may already be loaded."""
+    with EchoMQ(server.url, default_queue=queue) as mq:
+
+        @mq.job(name="forgets")
+        async def forgets() -> None: ...
+
+        @mq.job(name="keeps", keep_info=True)
+        async def keeps(number: int) -> None: ...
+
+        for _ in range(30):
+            forgets.enqueue()
+        burst(mq)
+        sent = [keeps.enqueue(number) for number in range(total)]
+        for _ in range(30):
+            forgets.enqueue()
+        burst(mq)
+        assert [job.info().args for job in sent] == [(number,) for number in range(total)]

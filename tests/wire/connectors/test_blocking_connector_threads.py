@@ -103,6 +103,7 @@ def test_each_caller_of_a_lost_round_trip_gets_a_separate_error(
 ) -> None:
     server = start_server()
     with connect(server.url, timeout=1, connect_timeout=30, call_timeout=NEVER_S) as conn:
+        conn.run(count(queue))  # a script's first call is sent alone
         with busy(server, conn, queue):
             callers = Callers(conn, echo("a"), pop(queue, "never"), count(queue), count(queue))
         parked(server)

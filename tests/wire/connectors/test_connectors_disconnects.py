@@ -110,6 +110,7 @@ async def test_calls_sent_to_a_frozen_server_are_not_resent_after_its_restart(
 ) -> None:
     server = start_server(aof=True, options=ALWAYS)
     async with aconnect(server.url, call_timeout=NEVER_S) as conn:
+        await conn.run(count(queue))  # a script's first call is sent alone
         server.freeze()
         calls = [asyncio.ensure_future(conn.run(count(queue, f"n{i}"))) for i in range(50)]
         await until(lambda: sent(conn) == 50)
@@ -289,6 +290,7 @@ async def test_short_call_timeout_applies_behind_a_call_with_a_longer_one(
 ) -> None:
     server = start_server()
     async with aconnect(server.url, call_timeout=600, lease_node=False) as conn:
+        await conn.run(count(queue))  # a script's first call is sent alone
         server.freeze()
         long = asyncio.ensure_future(conn.run(count(queue)))
         await until(lambda: sent(conn) == 1)

@@ -22,6 +22,7 @@ from echomq.wire.resp import raw
 from support.consumer_scene import until
 from support.deployments.cluster import ClusterServers
 from support.deployments.nodes import Node
+from support.own_scripts import TextScript, note
 from support.servers import Server, reserved_port
 
 StartCluster = Callable[..., ClusterServers]
@@ -146,6 +147,28 @@ async def test_scripts_are_reloaded_on_a_node_after_script_flush(cluster: Cluste
             await run(send(queue))
             cluster.primary_of(queue).execute("SCRIPT", "FLUSH")
             assert await run(send(queue), jobs.pending_size(queue)) == [ADMITTED, size]
+
+
+@pytest.mark.chaos
+@pytest.mark.deadline(120)
+async def test_calls_keep_their_order_while_clients_race_to_load_scripts_after_a_failover(
+    start_cluster: StartCluster,
+) -> None:
+    cluster = start_cluster(replicas=1)
+    first = cluster.primary_of("emq")
+    queues = [cluster.queue_on(first, prefix) for prefix in "ab"]
+    scripts = [
+        TextScript(f"note{n}", f"#!lua\nlocal n = {n} return redis.call('APPEND', KEYS[1], ARGV[1])") for n in range(3)
+    ]
+    async with both(cluster.url) as runs:
+
+        async def lengths() -> list[list[int]]:
+            calls = ([note(queue, "x", scripts[n // 20]) for n in range(60)] for queue in queues)
+            return await asyncio.gather(*(run(*some) for run, some in zip(runs, calls, strict=True)))
+
+        assert await lengths() == [list(range(1, 61))] * 2
+        await asyncio.to_thread(cluster.fail_over, first)
+        assert await lengths() == [list(range(61, 121))] * 2
 
 
 @pytest.mark.chaos
