@@ -27,6 +27,8 @@ struct claim {
     size_t count, capacity;
     /* How many members of the pending set were read, including ids without a row. */
     long long seen;
+    /* The size of the payloads in `jobs`. */
+    size_t bytes;
 };
 
 struct completion;

@@ -130,3 +130,14 @@ def test_completion_deletes_the_log_and_lock_keys_even_if_the_row_does_not_menti
     pair.arrange(lambda s: s.execute("SET", f"{s.keys.job(claimed[0])}:lock", 1, "PX", 60_000))
     assert pair.both(exchange(claimed), lambda reply: reply[0]) == [1]
     assert pair.native.execute("KEYS", f"{pair.native.keys.job(claimed[0])}*") == []
+
+
+@pytest.mark.parametrize(("size", "counts"), [(1 << 20, [4, 1]), ((1 << 20) - 1, [5, 0]), (5 << 20, [1, 1])])
+def test_claims_end_at_four_mebibytes_of_payloads(pair: Pair, size: int, counts: list[int]) -> None:
+    claimed, _ = work(pair, 1, 0)
+    ids = pair.mint_many(5)
+    pair.arrange(lambda s: [s.run(jobs.enqueue(s.queue, job_id, b"x" * size)) for job_id in ids])
+    pair.arrange(Scene.drop_tokens)
+    _, why, _, first = pair.both(exchange(claimed, 100), seen)
+    _, second = pair.both(lambda s: jobs.claim_many(s.queue, 100), lambda reply: (reply[1], reply[3::6]))
+    assert (why, [len(first), len(second)]) == (b"", counts)

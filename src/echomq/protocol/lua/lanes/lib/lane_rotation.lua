@@ -35,7 +35,7 @@ local function from_lane(group, claimable, share, rate)
   local before = taken
   while claimable > 0 and #stuck < 1000 do
     if rate and rated.rest_if_spent(group, rate) then return taken > before, false end
-    if taken - before >= share then break end
+    if taken - before >= share or bytes_left <= 0 then break end
     if not activate_job(redis.call('ZPOPMIN', lane_of(group))[1], group) then
       no_flat = false
     elseif rate and not has_expired(taken) then
@@ -100,7 +100,7 @@ local function serve_in_rotation(want, ring_length, default_weight)
     -- @include weighted_turns
     weighted = weighted_turns
   end
-  while taken < want do
+  while taken < want and bytes_left > 0 do
     if lanes == 0 then
       from_flat(want - taken)
       break
