@@ -7,6 +7,7 @@ from contextlib import closing
 
 import pytest
 
+from echomq.runtime import thread_pool
 from echomq.runtime.thread_pool import ThreadPool
 from support.consumer_scene import until
 
@@ -97,3 +98,18 @@ async def test_end_threads_above_keeps_a_thread_for_each_queued_function() -> No
         await until(lambda: len(exited) == 3)
         threads.end_threads_above(2)
         await until(lambda: len(exited) == 6)
+
+
+@pytest.mark.parametrize(("warm_s", "used"), [(600, 1), (0, 4)], ids=["close together", "far apart"])
+async def test_threads_take_turns_unless_functions_follow_each_other_closely(monkeypatch, warm_s, used) -> None:
+    monkeypatch.setattr(thread_pool, "_WARM_S", warm_s)
+    values: list[object] = []
+    together = threading.Barrier(4)
+    with pool(4) as threads:
+        for _ in range(4):
+            threads.run(collect, values, together.wait)
+        for count in range(4, 12):
+            await until(lambda count=count: len(values) == count and len(threads._wakes._waiting) == 4)
+            threads.run(collect, values, threading.get_ident)
+        await until(lambda: len(values) == 12)
+    assert len(set(values[4:])) == used
