@@ -37,3 +37,16 @@ def test_importing_echomq_loads_no_heavy_modules() -> None:
     code = f"import sys, echomq; print([name for name in {HEAVY!r} if name in sys.modules])"
     out = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert out.stdout.strip() == "[]"
+
+
+def test_sender_does_not_import_the_handles_of_schedules_but_their_hints_resolve() -> None:
+    code = """if True:
+        import sys, typing, echomq
+        mq = echomq.EchoMQ("valkey://localhost")
+        job = mq.job(name="note")(lambda: None)
+        assert "echomq.app.schedules.schedule_handle" not in sys.modules
+        assert typing.get_type_hints(mq.schedule)["return"] is echomq.Schedule
+        assert typing.get_type_hints(mq.schedules)["return"] == list[echomq.ScheduleInfo]
+        assert typing.get_origin(typing.get_type_hints(job.cron)["return"]) is echomq.JobSchedule
+    """
+    subprocess.run([sys.executable, "-c", code], check=True)
