@@ -28,7 +28,6 @@ HEADLINES = {
     "django": "Empty Django task, on loopback",
 }
 """The rows of README.md, with their titles there."""
-HEADLINE_LIBRARIES = ("EchoMQ", "blitzq", "ChasquiMQ", "Dramatiq", "Celery")
 
 
 def write(field: Field, rounds: Rounds) -> None:
@@ -62,12 +61,14 @@ def table(rounds: Rounds, rows: tuple[str, ...]) -> str:
 
 
 def headlines(rounds: Rounds) -> str:
-    """The README's table of jobs per second, with one number per cell. A dash means that it was not measured."""
-    written = [f"| Jobs per second | {' | '.join(HEADLINE_LIBRARIES)} |", "|---|" + "--:|" * len(HEADLINE_LIBRARIES)]
+    """The README's table of jobs per second: EchoMQ, the fastest peer, and the other peers from fast to slow."""
+    written = ["| Jobs per second | EchoMQ | Fastest peer | Other peers |", "|---|--:|--:|---|"]
     for row, title in HEADLINES.items():
-        ((_, entries),) = lines(rounds, [row])
-        rates = {LIBRARIES[entry.key].name: entry.figure.removesuffix("/s") for entry in entries}
-        written.append(f"| {title} | {' | '.join(rates.get(library, '-') for library in HEADLINE_LIBRARIES)} |")
+        ((_, (ours, *peers)),) = lines(rounds, [row])
+        rates = {key: median(seen, ROWS[row].lines[0].figure) for key, seen in rounds[row].items()}
+        peers.sort(key=lambda entry, rates=rates: -rates[entry.key])
+        fastest, *others = (f"{LIBRARIES[entry.key].name} {entry.figure.removesuffix('/s')}" for entry in peers)
+        written.append(f"| {title} | {ours.figure.removesuffix('/s')} | {fastest} | {', '.join(others)} |")
     return "\n".join(written) + "\n"
 
 

@@ -39,6 +39,7 @@ LIBRARIES = {
     "ours_steps": Library("EchoMQ", "steps.ours"),
     "dbos": Library("DBOS", "steps.dbos", ("dbos",)),
     "blitzq": Library("blitzq", "blitzq", ("blitzq", "uvloop", "hiredis")),
+    "cauli": Library("cauli", "cauli", ("cauli", "cauli-worker")),
     "chasquimq": Library("ChasquiMQ", "chasquimq", ("chasquimq", "uvloop")),
     "ardiq": Library("ardiq", "ardiq", ("ardiq", "uvloop")),
     "tarsk": Library("tarsk", "tarsk", ("tarsk-redis",)),
@@ -86,25 +87,25 @@ MANY = 7
 DISTANT = {
     "far": Row(
         partial(measures.everyday, round_trip_ms=1),
-        {"ours": 25_000, "blitzq": 6_000, "chasquimq": 11_000},
+        {"ours": 25_000, "blitzq": 6_000, "chasquimq": 11_000, "cauli": 25_000},
         rate("1 ms away: empty async job, as shipped"),
         MANY,
     ),
     "far-ten": Row(
         partial(measures.everyday, round_trip_ms=1, wait_ms=5, concurrency=10),
-        {"ours": 1_800, "blitzq": 1_200, "chasquimq": 1_200},
+        {"ours": 1_800, "blitzq": 1_200, "chasquimq": 1_200, "cauli": 1_200},
         rate("1 ms away: async job of 5 ms, ten at once each"),
         MANY,
     ),
     "far-wait": Row(
         partial(measures.everyday, round_trip_ms=1, wait_ms=5),
-        {"ours": 1_800, "blitzq": 5_000, "chasquimq": 8_000},
+        {"ours": 1_800, "blitzq": 5_000, "chasquimq": 8_000, "cauli": 15_000},
         rate("1 ms away: async job of 5 ms, as shipped"),
         MANY,
     ),
     "far-auto": Row(
         partial(measures.everyday, round_trip_ms=1, wait_ms=5, auto=True),
-        {"ours": 20_000, "blitzq": 5_000, "chasquimq": 8_000},
+        {"ours": 20_000, "blitzq": 5_000, "chasquimq": 8_000, "cauli": 15_000},
         (Line("1 ms away: async job of 5 ms, EchoMQ with `auto`", "later_rate", "/s"),),
         MANY,
     ),
@@ -113,17 +114,17 @@ DISTANT = {
 WAITING = {
     "far-hundred": Row(
         partial(measures.everyday, round_trip_ms=1, wait_ms=5, concurrency=100),
-        {"ours": 15_000, "blitzq": 5_000, "chasquimq": 8_000},
+        {"ours": 15_000, "blitzq": 5_000, "chasquimq": 8_000, "cauli": 10_000},
         rate("1 ms away: async job of 5 ms, 100 at once each"),
     ),
     "far-slow": Row(
         partial(measures.everyday, round_trip_ms=1, wait_ms=100),
-        {"ours": 300, "blitzq": 2_500},
+        {"ours": 300, "blitzq": 2_500, "cauli": 6_000},
         rate("1 ms away: async job of 100 ms, as shipped"),
     ),
     "far-slow-auto": Row(
         partial(measures.everyday, round_trip_ms=1, wait_ms=100, auto=True),
-        {"ours": 10_000, "blitzq": 4_000},
+        {"ours": 10_000, "blitzq": 4_000, "cauli": 10_000},
         (
             Line("1 ms away: async job of 100 ms, EchoMQ with `auto`", "later_rate", "/s"),
             Line("the same over all 10,000 jobs, while `auto` grows too", "rate", "/s"),
@@ -155,19 +156,34 @@ LANES = {
 EVERYDAY = {
     "everyday": Row(
         measures.everyday,
-        {"ours": 35_000, "blitzq": 10_000, "chasquimq": 12_000, "taskiq": 1_500},
+        {"ours": 35_000, "blitzq": 10_000, "chasquimq": 12_000, "cauli": 35_000, "taskiq": 1_500},
         rate("loopback: empty async job, as shipped"),
         MANY,
     ),
+    "everyday-ten": Row(
+        partial(measures.everyday, concurrency=10),
+        {"ours": 25_000, "cauli": 15_000},
+        rate("loopback: empty async job, ten at once each"),
+        MANY,
+    ),
+    "everyday-native": Row(
+        measures.everyday, {"ours6": 35_000}, rate("loopback: empty async job, with the native module"), MANY
+    ),
     "plain": Row(
         partial(measures.everyday, kind="plain"),
-        {"ours": 15_000, "blitzq": 5_000, "dramatiq": 1_500, "celery": 800},
+        {"ours": 15_000, "blitzq": 5_000, "cauli": 30_000, "dramatiq": 1_500, "celery": 800},
         rate("loopback: empty plain function, as shipped"),
+        MANY,
+    ),
+    "plain-ten": Row(
+        partial(measures.everyday, kind="plain", concurrency=10),
+        {"ours": 15_000, "cauli": 20_000},
+        rate("loopback: empty plain function, ten at once each"),
         MANY,
     ),
     "launch": Row(
         measures.launch,
-        {"ours": 1, "blitzq": 1, "dramatiq": 1, "celery": 1},
+        {"ours": 1, "blitzq": 1, "cauli": 1, "dramatiq": 1, "celery": 1},
         (Line("from a worker's launch to its first job", "ms", " ms", more=False),),
     ),
 }
@@ -286,7 +302,7 @@ TUNED = {
     ),
     "spread": Row(
         partial(measures.due, step=0.01),
-        {"ours6": 500},
+        {"ours6": 500, "cauli": 500},
         (
             Line("a job due every 10 ms, 99th percentile late", "p99", " ms", more=False),
             Line("of these, started before their time", "early", more=False, digits=3),

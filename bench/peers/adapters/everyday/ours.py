@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Sequence
 from typing import Any
@@ -28,7 +29,9 @@ class AsyncStopwatch:
         job.state["took"] = time.monotonic() - job.state["began"]
 
 
-mq = EchoMQ(URL, middleware=[Stopwatch() if PLAIN else AsyncStopwatch()])
+mq = EchoMQ(
+    URL, wire=6 if os.environ["BENCH_WIRE"] == "6" else 4, middleware=[Stopwatch() if PLAIN else AsyncStopwatch()]
+)
 task = mq.job(name="task", timeout=30)(total if PLAIN else atotal)
 close = mq.close
 
