@@ -10,8 +10,9 @@ import pytest
 from numpy.typing import NDArray
 from pydantic import BaseModel, Field, model_validator
 
-from echomq import EchoMQ
+from echomq import EchoMQ, chain, current_job
 from echomq.errors import PayloadTooLargeError, ResultError
+from support.apps import burst
 
 Vectors = NDArray[np.float32]
 IMAGE = np.zeros((1_000, 1_000, 3), np.float32)
@@ -139,3 +140,15 @@ class RejectsItsDefault(BaseModel):
 @BOTH_WAYS
 def test_models_pass_if_they_fit_without_their_unset_fields(through):
     assert through(RejectsItsDefault, RejectsItsDefault(), max_payload=1_000) == RejectsItsDefault()
+
+
+def test_large_array_is_refused_as_a_step_s_value_and_in_a_flow(mq):
+    @mq.job(name="renders", max_attempts=1)
+    def renders():
+        current_job().step("image", lambda: IMAGE)
+
+    with pytest.raises(PayloadTooLargeError, match="is at least 6,000,000 bytes"):
+        chain(renders.s(), mq.job(name="takes")(lambda x: None).s(IMAGE)).enqueue()
+    job = renders.enqueue()
+    burst(mq)
+    assert "at least 6,000,000 bytes" in job.info().error
