@@ -84,7 +84,8 @@ async def test_cancellation_while_entering_the_testing_block_leaves_no_server() 
     mq, _ = make()
     trial = mq.testing()
     opening = asyncio.ensure_future(trial.__aenter__())
-    await until(lambda: mq.backend.test is not None)
+    while mq.backend.test is None and not opening.done():
+        await asyncio.sleep(0)  # the entry can finish during any longer pause
     opening.cancel()
     with pytest.raises(asyncio.CancelledError):
         await opening

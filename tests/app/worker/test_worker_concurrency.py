@@ -4,17 +4,23 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from echomq import EchoMQ, Worker, admin, metrics
 from echomq.events import events
 from echomq.protocol.replies import State
 from echomq.protocol.verbs import workers
+from echomq.runtime.consumer import reserved_slots
 from support.consumer_scene import Lockstep
 from support.servers import Server
 
 QUEUES = 3
 
 
-async def test_queues_share_concurrency_and_a_backlog_starves_no_other_queue(server: Server, queue: str) -> None:
+async def test_queues_share_concurrency_and_a_backlog_starves_no_other_queue(
+    server: Server, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reserved_slots, "LONG_S", 3_600.0)  # jobs that count as long would leave a slot free
     mq = EchoMQ(server.url, default_queue=queue)
     running = most = 0
     lockstep, all_served = Lockstep(), asyncio.Event()

@@ -112,9 +112,8 @@ async def test_long_backlog_does_not_starve_other_queues(scenes: list[ConsumerSc
             each.enqueue(count=3)
         await until(lambda: all(each._slots.wants for each in consumers[1:]), "the late ones are in line")
         tracker.go.set()
-        await until(lambda: all(each.tally.completed == 3 for each in consumers[1:]))
-        assert consumers[0].tally.completed < 150, "the late ones waited for the backlog"
-        await until(lambda: consumers[0].tally.completed == 200)
+        await until(lambda: [each.tally.completed for each in consumers] == [200] + [3] * late)
+    assert tracker.order[-50:] == [0] * 50, "the late ones waited for the backlog"
     assert tracker.most == slots
 
 
