@@ -1,5 +1,6 @@
 """A value over `max_payload` is refused before it is decoded, and whatever fits in some form still passes."""
 
+import signal
 import tracemalloc
 import zlib
 from dataclasses import dataclass
@@ -13,6 +14,7 @@ from pydantic import BaseModel, Field, model_validator
 from echomq import EchoMQ, chain, current_job
 from echomq.errors import PayloadTooLargeError, ResultError
 from support.apps import burst
+from support.subprocesses import starting
 
 Vectors = NDArray[np.float32]
 IMAGE = np.zeros((1_000, 1_000, 3), np.float32)
@@ -152,3 +154,29 @@ def test_large_array_is_refused_as_a_step_s_value_and_in_a_flow(mq):
     job = renders.enqueue()
     burst(mq)
     assert "at least 6,000,000 bytes" in job.info().error
+
+
+RENDERS_IN_A_PROCESS = """
+import os
+import numpy as np
+from echomq import EchoMQ
+
+mq = EchoMQ(os.environ["ECHOMQ_URL"], default_queue=os.environ["QUEUE"])
+
+@mq.job(name="renders", process=True, max_attempts=1)
+def renders(side: int):
+    return np.zeros((side, side, 3), np.float32)
+"""
+
+
+@pytest.mark.slow
+def test_large_array_is_refused_as_the_result_of_a_job_process(server, queue, tmp_path):
+    with (
+        EchoMQ(server.url, default_queue=queue) as mq,
+        starting(tmp_path, RENDERS_IN_A_PROCESS, server, queue, signal.SIGINT) as start,
+    ):
+        large, small = (mq.remote("renders").enqueue(side) for side in (1_000, 1))
+        start("--pool", "1")
+        with pytest.raises(ResultError, match="at least 6,000,000 bytes"):
+            large.get(60)
+        assert small.get(60) == [[[0, 0, 0]]]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import signal
 import zlib
 from collections.abc import Iterator
@@ -42,6 +43,10 @@ def answers(items: list[str], tag: str = "", pid: int = Depends(os.getpid, scope
 options = dict(queue=os.environ["QUEUE"], size=4, wait=3600, max_attempts=1)
 mq.batch(name="apart", process=True, **options)(answers)
 mq.batch(name="plain", **options)(answers)
+
+@mq.batch(name="large", process=True, queue=os.environ["QUEUE"] + "-large", size=12, wait=0)
+def large(images: list[str]):
+    return [len(images)] * len(images)
 
 @mq.batch(name="divide", process=True, **options)
 def divide(rows: list[dict[str, int]]):
@@ -98,6 +103,14 @@ def test_job_process_runs_batches_in_its_main_thread_and_halves_failing_ones(mq,
     wait_until(lambda: sent[3].state() == "dead")
     error = sent[3].info().error
     assert ("KeyError: 'poison'" in error, "in answers" in error, "batch_calls" in error) == (True, True, False)
+
+
+@pytest.mark.slow
+def test_batch_in_a_job_process_fills_although_its_large_jobs_take_several_claims(mq, start, queue) -> None:
+    image = random.Random(1).randbytes(450_000).hex()  # the codec only halves it
+    sent = send(mq, "large", [image] * 12, queue=f"{queue}-large")
+    start("--pool", "1")
+    assert [job.get(60) for job in sent] == [12] * 12
 
 
 @pytest.mark.slow
