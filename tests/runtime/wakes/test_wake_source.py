@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, closing
 from typing import Any
@@ -106,6 +107,20 @@ async def test_stopping_consumer_wakes_another_worker(scene: ConsumerScene, cons
             scene.enqueue(token=False)  # as if its wake were on its way to the first
             await first.aclose()
             await until(lambda: second.tally.completed == 1)
+
+
+async def test_stopping_consumer_wakes_another_worker_although_an_abandoned_wait_takes_a_wake(
+    scene: ConsumerScene, consuming: Consuming
+) -> None:
+    """The server can handle the stopping consumer's push before it notices the end of that consumer's BLPOP."""
+    with socket.socket(socket.AF_UNIX) as abandoned:
+        abandoned.connect(scene.server.socket_path)
+        abandoned.sendall(f"CLIENT SETNAME {scene.queue}:park\r\nBLPOP {scene.key('wake')} 0\r\n".encode())
+        await until(lambda: blocked(scene) == 1)
+        async with consuming() as staying:
+            async with consuming():
+                scene.enqueue(token=False)
+            await until(lambda: staying.tally.completed == 1)
 
 
 async def test_consumer_listens_again_after_its_connection_is_killed(

@@ -28,7 +28,7 @@ from echomq.runtime.maintenance.parent_deaths import ParentDeaths
 from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
 from echomq.runtime.periodic_loop import BEAT_MS, Loop
 from echomq.runtime.standalone.pump import advance
-from echomq.runtime.wakes.listener import WakeListener, pass_wake_on
+from echomq.runtime.wakes.listener import WAKES_AT_STOP, WakeListener, pass_wake_on
 from echomq.runtime.wakes.wake_source import NEVER_S, Sleeper, WakeSource
 from echomq.wire import AsyncConnector
 
@@ -133,7 +133,7 @@ class Metronome(Loop):
     async def stop(self) -> None:
         """Stop after the current beat."""
         if self._listener is not None and await self._listener.close():
-            self._pass_wake_on()
+            self._pass_wake_on(WAKES_AT_STOP)
         await self.keeper.stop()
         await super().stop()
 
@@ -272,9 +272,9 @@ class Metronome(Loop):
         for member in tuple(self._members):
             member.sleeper.on_event(data)
 
-    def _pass_wake_on(self) -> None:
+    def _pass_wake_on(self, wakes: int = 1) -> None:
         if self._connector is not None:
-            pass_wake_on(self._connector, self.queue)
+            pass_wake_on(self._connector, self.queue, wakes)
 
     def _pause_s(self) -> float:
         now = asyncio.get_running_loop().time()
