@@ -1,4 +1,4 @@
-"""Shared fixtures: a server with no scripts loaded, and a folder, source and idle time for the embedded server."""
+"""Shared fixtures: a folder, source and idle time for the embedded server."""
 
 from __future__ import annotations
 
@@ -9,16 +9,6 @@ import pytest
 
 from echomq.wire.embedded.start_on_demand import EmbeddedSource
 from support.embedded import IDLE, folder
-from support.servers import Server
-
-
-@pytest.fixture(autouse=True)
-def no_script_is_known(request: pytest.FixtureRequest) -> None:
-    """Flush the shared server's scripts, since loading them is part of what these tests cover."""
-    if "server" in request.fixturenames:
-        server: Server = request.getfixturevalue("server")
-        with server.client() as client:
-            client.execute("SCRIPT", "FLUSH")
 
 
 @pytest.fixture

@@ -50,6 +50,7 @@ async def test_beat_on_an_empty_queue_is_one_call_with_two_commands(scene: Consu
     if is_paused:
         scene.raw.execute("HSET", scene.key("meta"), "paused", "1")
     async with idle_consumer(scene) as consumer:
+        await next_beat(consumer)  # loads the script
         before = scene.calls()
         for _ in range(10):
             await next_beat(consumer)
