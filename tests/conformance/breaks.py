@@ -24,7 +24,7 @@ class Break:
 
 
 BREAKS = [
-    Break("items ask for the token", ("output_put",), r"'attempts'\) ~= token", "'attempts') == 0", {"output"}),
+    Break("items ask for the token", ("output_put",), r"if attempts ~= token or", "if", {"output"}),
     Break("a live job keeps its own id", ("purge_own_ids",), r" and not id_is_taken\(id\)", "", {"purge_results"}),
     Break("a step asks for the token", ("memo_put",), r"if row\[1\] ~= token then", "if false then", {"memo_fence"}),
     Break("a wait sees what came meanwhile", ("suspend",), r"has_come and now or", "", {"signal", "gather"}),
@@ -243,4 +243,4 @@ def damage(monkeypatch: pytest.MonkeyPatch, broken: Break) -> None:
             changed += 1
             monkeypatch.setattr(script, "sha", sha1(text.encode(), usedforsecurity=False).hexdigest())
             monkeypatch.setattr(script, "source", text)
-    assert changed >= max(1, len(broken.scripts)), "the script was reworded: break its new words"
+    assert changed >= max(1, len(broken.scripts)), f"a script was reworded: update the pattern of {broken.rule!r}"
