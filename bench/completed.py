@@ -31,8 +31,8 @@ from _server import Client, Server
 import echomq
 from dashboard import dashboard
 from echomq import EchoMQ, Worker
-from echomq.app.inspect.completed import BYTES_A_JOB
-from echomq.app.inspect.search import _STEP, Query, Search
+from echomq.app.inspect.searching.completed import BYTES_A_JOB
+from echomq.app.inspect.searching.search import _STEP, Query, Search
 from echomq.protocol.scanning import DELETE_STEP
 from echomq.protocol.verbs import admin
 from echomq.wire.module_file import module_path

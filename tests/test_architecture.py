@@ -32,7 +32,7 @@ def exists(path: str) -> bool:
 
 def test_every_path_on_the_page_exists() -> None:
     named = {path for code in re.findall(r"`([^`\n]+)`", PAGE) for path in PATH.findall(code)}
-    assert {"runtime/consumer/", "app/jobs/memo.py", "admit.lua"} <= named
+    assert {"runtime/consumer/", "app/jobs/resuming/memo.py", "admit.lua"} <= named
     assert sorted(path for path in named if not exists(path)) == []
 
 

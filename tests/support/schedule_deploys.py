@@ -8,7 +8,7 @@ from contextlib import ExitStack, suppress
 from typing import Any
 
 from echomq import EchoMQ, Every
-from echomq.app.worker.schedule_sync import Finding, ScheduleSync
+from echomq.app.worker.declared_schedules.schedule_sync import Finding, ScheduleSync
 from echomq.identity.minter import mint
 from echomq.protocol import stored_schedules
 from echomq.protocol.schedule_store import ScheduleStore

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from echomq import EchoMQ
-from echomq.app.worker.schedule_sync import ScheduleSync, SyncReport
+from echomq.app.worker.declared_schedules.schedule_sync import ScheduleSync, SyncReport
 from echomq.protocol.call import Plan
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import echomq
 from echomq.app.processes.app_loader import Address
-from echomq.app.worker.preload import preloaded
+from echomq.app.worker.lifecycle.preload import preloaded
 from support.embedded import alive
 from support.machine_load import stretched
 from support.servers import Server, wait_until

@@ -10,9 +10,8 @@ from typing import Any, Final, TypeVar
 
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
-from echomq.app.inspect import actions
 from echomq.app.inspect.arguments import ValueWriter, functions_of
-from echomq.app.inspect.completed import NONE_KEPT_HINT, any_kept
+from echomq.app.inspect.changes import actions
 from echomq.app.inspect.failures import FailureInfo, failures
 from echomq.app.inspect.flow_picture import FlowPart, flow_picture
 from echomq.app.inspect.history import JobHistory, Period, history, ring_of
@@ -20,8 +19,9 @@ from echomq.app.inspect.jobs import JobInfo, described, running
 from echomq.app.inspect.lanes import LaneInfo, id_of_lane, lanes
 from echomq.app.inspect.queue_names import all_queues
 from echomq.app.inspect.queues import QueueInfo, queue_infos
-from echomq.app.inspect.search import SCAN, Query, Search, places_of
-from echomq.app.inspect.time_range import LAST_HOUR, time_range
+from echomq.app.inspect.searching.completed import NONE_KEPT_HINT, any_kept
+from echomq.app.inspect.searching.search import SCAN, Query, Search, places_of
+from echomq.app.inspect.searching.time_range import LAST_HOUR, time_range
 from echomq.app.inspect.waits import WaitInfo, checked_wait, waits
 from echomq.app.inspect.workers import WorkerInfo, workers
 from echomq.app.jobs.job_function import JobFunction

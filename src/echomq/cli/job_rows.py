@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from echomq.app.inspect import values
 from echomq.app.inspect.jobs import JobInfo, described
-from echomq.app.inspect.row_words import short_why, state_word
+from echomq.app.inspect.waiting.row_words import short_why, state_word
 from echomq.cli import output
 from echomq.identity.text import first_line
 from echomq.identity.times import format_duration, utc_text

@@ -6,8 +6,8 @@ import sys
 from collections.abc import Sequence
 from typing import Final
 
-from echomq.app.inspect.actions import check_not_blank
-from echomq.app.inspect.search import SCAN, Progress, Query, Search
+from echomq.app.inspect.changes.actions import check_not_blank
+from echomq.app.inspect.searching.search import SCAN, Progress, Query, Search
 from echomq.cli import output
 from echomq.cli.searching import progress
 from echomq.cli.shared import confirm

@@ -15,7 +15,7 @@ from echomq.cli import chosen_app
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-    from echomq.app.inspect.time_range import TimeRange
+    from echomq.app.inspect.searching.time_range import TimeRange
 
 _PROGRESS_INTERVAL_S: Final = 0.25
 
@@ -47,7 +47,7 @@ Zone: TypeAlias = Annotated[
 
 def chosen_times(since: str | None, until: str | None, tz: str | None) -> TimeRange:
     """Parse `--since`, `--until` and `--tz` into a time range."""
-    from echomq.app.inspect.time_range import typed_range
+    from echomq.app.inspect.searching.time_range import typed_range
     from echomq.scheduling.time_zones import zone
 
     return typed_range(since, until, datetime.now(zone(tz or chosen_app.zone())), "--")

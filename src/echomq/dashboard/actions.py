@@ -8,12 +8,19 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 from urllib.parse import parse_qsl
 
-from echomq.app.inspect import actions
-from echomq.app.inspect.actions import Action, FoundJob, Targets
+from echomq.app.inspect.changes import actions
+from echomq.app.inspect.changes.actions import Action, FoundJob, Targets
 from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.queue_names import all_queues
-from echomq.dashboard import backfill_form, edit_and_resend, lane_settings, queue_settings, reschedule_form, signal_form
+from echomq.dashboard.forms import (
+    backfill_form,
+    edit_and_resend,
+    lane_settings,
+    queue_settings,
+    reschedule_form,
+    signal_form,
+)
 from echomq.dashboard.job_filter import FIELDS, chosen_times, job_filter
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from echomq.app.inspect.jobs import info_of_row
-from echomq.app.inspect.search import Query, Search
+from echomq.app.inspect.searching.search import Query, Search
 from echomq.app.schedules.backfill import key_of, lane_of
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit

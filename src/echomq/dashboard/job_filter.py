@@ -8,8 +8,8 @@ from typing import Final
 
 from echomq.app.inspect.failures import group_key
 from echomq.app.inspect.lanes import id_of_lane
-from echomq.app.inspect.search import Query, places_of
-from echomq.app.inspect.time_range import ANY_TIME, TimeRange, typed_range
+from echomq.app.inspect.searching.search import Query, places_of
+from echomq.app.inspect.searching.time_range import ANY_TIME, TimeRange, typed_range
 from echomq.app.inspect.waits import checked_wait
 from echomq.dashboard.arguments import writer
 from echomq.dashboard.markup import Html, html

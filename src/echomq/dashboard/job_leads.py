@@ -9,8 +9,8 @@ from collections import Counter
 from contextlib import suppress
 from typing import Final
 
-from echomq.app.inspect import own_ids
 from echomq.app.inspect import waits as reading
+from echomq.app.inspect.searching import own_ids
 from echomq.dashboard import shared_reads
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Visit

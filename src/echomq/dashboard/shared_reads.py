@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from echomq.app.inspect.failures import FailureInfo, failures
 from echomq.app.inspect.jobs import JobInfo, running
 from echomq.app.inspect.queues import QueueInfo, queue_infos
-from echomq.app.inspect.time_range import TimeRange
+from echomq.app.inspect.searching.time_range import TimeRange
 from echomq.app.inspect.workers import WorkerInfo, workers
 from echomq.app.schedules.schedule_handle import ListedSchedule, listed_schedules
 from echomq.dashboard.page_context import Visit

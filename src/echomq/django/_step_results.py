@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any, Final
 
 from echomq.app.errors import SerializationError
-from echomq.app.jobs.step_values import NamedType
+from echomq.app.jobs.resuming.step_values import NamedType
 from echomq.django._framework import RESULT_CLASSES, TASK_CLASSES, base
 from echomq.django._modules import import_module_of
 from echomq.django._results import changed, choices_of, update, with_choices

@@ -18,7 +18,7 @@ class Config(AppConfig):
 
     def ready(self) -> None:
         from echomq.app.execution.unknown_jobs import IMPORTERS
-        from echomq.app.jobs.step_values import FRAMEWORK_TYPES
+        from echomq.app.jobs.resuming.step_values import FRAMEWORK_TYPES
         from echomq.django._app import OPTIONS, follow_eager_setting
         from echomq.django._checks import check_connections, check_mask, check_modules, check_options, check_time_zone
         from echomq.django._modules import import_at_startup, import_module_of

@@ -22,7 +22,7 @@ from echomq.app.app import App
 from echomq.app.client.job_handle import Job
 from echomq.app.client.sending import Chunk, Sent, asend_batches
 from echomq.app.jobs.flow_tree import CallOrFlow
-from echomq.app.jobs.session_writes import await_in_greenlet
+from echomq.app.jobs.resuming.session_writes import await_in_greenlet
 from echomq.app.times import Seconds
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.forks import on_preload

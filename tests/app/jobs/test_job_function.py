@@ -14,7 +14,7 @@ import pytest
 
 from echomq import EchoMQ, Fixed, InvalidInputError
 from echomq.app.errors import JobDefinitionError
-from echomq.app.jobs.job_names import job_name, script_module
+from echomq.app.jobs.default_names import job_name, script_module
 from echomq.errors import QueueNameError
 
 

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from pydantic import BaseModel
 
 from echomq import Depends, EchoMQ, Snooze, current_job
-from echomq.app.jobs.step_values import StepValue
+from echomq.app.jobs.resuming.step_values import StepValue
 from echomq.errors import JobDefinitionError, ResultError, SerializationError
 from support.apps import burst
 

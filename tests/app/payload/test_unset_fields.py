@@ -17,9 +17,9 @@ from pydantic import BaseModel, ConfigDict, Field, RootModel
 from pydantic.alias_generators import to_camel
 
 from echomq import EchoMQ, Signal, chain, current_job, group, previous
-from echomq.app.inspect.send_again import send_again
-from echomq.app.jobs.gather_pairing import fingerprint, paired
-from echomq.app.jobs.step_values import StepValue, split_unset
+from echomq.app.inspect.changes.send_again import send_again
+from echomq.app.jobs.resuming.gather_pairing import fingerprint, paired
+from echomq.app.jobs.resuming.step_values import StepValue, split_unset
 from echomq.app.payload import encoding
 from echomq.app.payload.signature import Arguments
 from echomq.errors import PayloadTooLargeError

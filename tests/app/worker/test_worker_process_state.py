@@ -163,7 +163,7 @@ def test_stray_alarm_during_a_log_write_is_logged_after_the_write(
 
 RAISING_HANDLER = """
 import asyncio, selectors, signal
-from echomq.app.worker.own_process import run_until
+from echomq.app.worker.lifecycle.own_process import run_until
 
 class Interrupted(selectors.DefaultSelector):
     def select(self, timeout):

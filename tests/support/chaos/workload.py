@@ -16,7 +16,7 @@ from typing import Any
 
 from echomq import CatchUp, Cron, Every, Job, Worker, chain, current_job, flow, group, results
 from echomq.app.processes.app_loader import Address
-from echomq.app.worker.preload import preloaded
+from echomq.app.worker.lifecycle.preload import preloaded
 from echomq.errors import DisconnectedError, EchoMQError, EnqueueManyError
 from support.chaos import batches, bursts, composed, resuming, streams, timely, transactions
 from support.chaos.app import BACKOFF, FOLDER, LIMITS, journal, limited_run, mq, run

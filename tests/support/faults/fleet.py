@@ -12,7 +12,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from echomq import EchoMQ, Worker
-from echomq.app.worker import schedule_handover, schedule_sync, worker
+from echomq.app.worker import worker
+from echomq.app.worker.declared_schedules import schedule_handover, schedule_sync
 from echomq.errors import EchoMQError, EnqueueManyError
 from support.faults.simulation import scheduler
 from support.faults.simulation.scheduler import Process

@@ -7,8 +7,8 @@ from typing import Any, Literal, TypedDict, Unpack
 
 from echomq.app.client.client import Client
 from echomq.app.did_you_mean import check_keywords
+from echomq.app.inspect.changes.settings import change_settings
 from echomq.app.inspect.queues import QueueInfo, queue_info
-from echomq.app.inspect.settings import change_settings
 from echomq.app.times import Seconds, span_ms
 from echomq.identity.times import parse_rate
 from echomq.protocol.call import Plan

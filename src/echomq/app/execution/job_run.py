@@ -22,10 +22,10 @@ from echomq.app.execution.middleware_runner import MiddlewareRunner
 from echomq.app.execution.retry_decision import outcome_of_error
 from echomq.app.execution.returned_coroutines import unless_cancelled
 from echomq.app.jobs.job_context import ContextSource, JobContext
-from echomq.app.jobs.memo import Memo
-from echomq.app.jobs.memo_state import MemoState
+from echomq.app.jobs.resuming.memo import Memo
+from echomq.app.jobs.resuming.memo_state import MemoState
+from echomq.app.jobs.resuming.transactions import OpenTransaction
 from echomq.app.jobs.retry_snooze_discard import Discard, Suspended, warn_if_instruction
-from echomq.app.jobs.transactions import OpenTransaction
 from echomq.app.payload.encoding import Envelope, decode
 from echomq.identity.callables import is_awaitable
 from echomq.runtime.active_jobs import ActiveJob
@@ -122,7 +122,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
     def note_dependencies(self, values: Collection[object]) -> None:
         """See `ContextSource`."""
         if "sqlalchemy.orm" in sys.modules:  # otherwise the app has no sessions, and SQLAlchemy may not be installed
-            from echomq.app.jobs.session_writes import watch
+            from echomq.app.jobs.resuming.session_writes import watch
 
             self.sessions = [found for value in values if (found := watch(value)) is not None]
 

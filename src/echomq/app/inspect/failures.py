@@ -9,8 +9,8 @@ from datetime import datetime
 from echomq.app.inspect.error_parts import cause_of, common_line, line_of, pattern_of
 from echomq.app.inspect.overview import job_name
 from echomq.app.inspect.queues import sampled_overview
-from echomq.app.inspect.search import SCAN, Query, Search
-from echomq.app.inspect.time_range import TimeRange
+from echomq.app.inspect.searching.search import SCAN, Query, Search
+from echomq.app.inspect.searching.time_range import TimeRange
 from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Final, TypeAlias
 
 from echomq.app.inspect.queue_names import Scope, others_listed
-from echomq.app.inspect.search import Query, Search, places_of
+from echomq.app.inspect.searching.search import Query, Search, places_of
 from echomq.identity import id_format
 from echomq.identity.errors import IdError
 from echomq.identity.snowflake import MAX_NODE, MAX_SEQUENCE, SEQUENCE_BITS, TIME_SHIFT

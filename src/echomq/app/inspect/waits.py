@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from echomq.app.inspect.overview import job_name
-from echomq.app.inspect.search import SCAN, Query, Search
+from echomq.app.inspect.searching.search import SCAN, Query, Search
 from echomq.app.payload.memo_values import Signal
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together

@@ -1,7 +1,7 @@
 """Imports an app from `MODULE:OBJECT`, and works out that address for a running app.
 
 A child process is a fresh interpreter that imports the app instead of inheriting it, so it cannot share a lock,
-connection or thread with its parent by accident. The exception is `--preload`: see `worker/preload.py`.
+connection or thread with its parent by accident. The exception is `--preload`: see `worker/lifecycle/preload.py`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from weakref import WeakKeyDictionary
 
 from echomq.app.app import App
 from echomq.app.did_you_mean import nearest
-from echomq.app.jobs.job_names import MODULE, check_module, script_module
+from echomq.app.jobs.default_names import MODULE, check_module, script_module
 from echomq.identity.errors import InvalidInputError
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import Final
 
 from echomq.app.client.sender_events import announce_added, is_observed
-from echomq.app.inspect.time_range import typed_bound
+from echomq.app.inspect.searching.time_range import typed_bound
 from echomq.app.payload.encoding import name_in
 from echomq.app.schedules.registration import registered
 from echomq.app.times import instant_ms

@@ -15,12 +15,12 @@ from echomq.app.client.server_clock import host_clock
 from echomq.app.errors import DrainTimeoutError, EnvelopeError, failure_of
 from echomq.app.execution.job_log import End, JobLog, end_of
 from echomq.app.execution.start_rules import SET_ASIDE
-from echomq.app.inspect.actions import promote
+from echomq.app.inspect.changes.actions import promote
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.encoding import decode
 from echomq.app.times import Seconds, limit_ms
-from echomq.app.worker.schedule_sync import ScheduleSync
+from echomq.app.worker.declared_schedules.schedule_sync import ScheduleSync
 from echomq.app.worker.worker import Worker
 from echomq.identity.text import counted
 from echomq.protocol.call import Plan

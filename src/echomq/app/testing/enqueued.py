@@ -13,7 +13,7 @@ from echomq.app.app import App
 from echomq.app.client.send_options import KEYED_SENDS, SendOptions
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import EnvelopeError
-from echomq.app.inspect.search import Query, Search, places_of
+from echomq.app.inspect.searching.search import Query, Search, places_of
 from echomq.app.jobs.job_function import Bound, TimedJob
 from echomq.app.payload.encoding import decode, decode_body
 from echomq.app.payload.json_values import why_changed_by_json

@@ -1,6 +1,6 @@
 """How a worker stops: it stops claiming, gives its jobs the grace period, and hands back the unfinished jobs.
 
-For what happens to its process afterwards, see `process_owner.py`.
+For what happens to its process afterwards, see `lifecycle/process_owner.py`.
 """
 
 from __future__ import annotations

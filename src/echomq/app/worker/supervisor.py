@@ -27,13 +27,13 @@ from echomq.app.processes.app_loader import Address, address_of
 from echomq.app.processes.pool_place import PROCESS_VARIABLE
 from echomq.app.processes.process_link import ChildProcess, LinkClosedError, ProcessLink, exit_text, start
 from echomq.app.times import Seconds, nonnegative_ms
-from echomq.app.worker.concurrency_option import CONCURRENCY, slot_range
-from echomq.app.worker.cpus import usable_cpus
-from echomq.app.worker.exit_watch import limit_exit
-from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, unguarded_line
-from echomq.app.worker.own_process import MARGIN_S, leave_pid_1, leftover_threads
-from echomq.app.worker.reload import watch
-from echomq.app.worker.signals import ignore_stop_signals, supervisor_signals
+from echomq.app.worker.concurrency.concurrency_option import CONCURRENCY, slot_range
+from echomq.app.worker.concurrency.cpus import usable_cpus
+from echomq.app.worker.lifecycle.exit_watch import limit_exit
+from echomq.app.worker.lifecycle.main_guard import line_imported_by_child, missing_guard, unguarded_line
+from echomq.app.worker.lifecycle.own_process import MARGIN_S, leave_pid_1, leftover_threads
+from echomq.app.worker.lifecycle.reload import watch
+from echomq.app.worker.lifecycle.signals import ignore_stop_signals, supervisor_signals
 from echomq.app.worker.worker import GRACE, Worker, WorkerOptionsDict
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.identity.text import counted

@@ -61,7 +61,7 @@ def failures(
     """
     from echomq.app.inspect import failures as reading
     from echomq.app.inspect import values
-    from echomq.app.inspect.time_range import LAST_HOUR
+    from echomq.app.inspect.searching.time_range import LAST_HOUR
     from echomq.cli import output
     from echomq.protocol import discovery
 

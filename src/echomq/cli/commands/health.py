@@ -95,7 +95,7 @@ def health(
     """
     from echomq.app.inspect import server_memory
     from echomq.app.inspect.queues import overviews
-    from echomq.app.inspect.why import SERVER_FULL
+    from echomq.app.inspect.waiting.why import SERVER_FULL
     from echomq.cli import output, queue_rows
     from echomq.cli.local_health import local_workers
 
@@ -206,7 +206,7 @@ def _worker_verdict(worker: LocalWorker, refused: str | None) -> tuple[int, str]
 
 def _verdict(overview: QueueOverview, late_ms: int, refused: str | None) -> Verdict:
     from echomq.app.inspect.health import QueueProblem, problems
-    from echomq.app.inspect.why import SERVER_FULL
+    from echomq.app.inspect.waiting.why import SERVER_FULL
     from echomq.cli.queue_rows import failing_note
     from echomq.protocol.views.queue_view import copy_warning
 
@@ -227,7 +227,7 @@ def _verdict(overview: QueueOverview, late_ms: int, refused: str | None) -> Verd
 
 def _how_served(note: QueueOverview, problem: QueueProblem | None) -> str:
     from echomq.app.inspect.health import QueueProblem
-    from echomq.app.inspect.why import WORKERS_STUCK
+    from echomq.app.inspect.waiting.why import WORKERS_STUCK
     from echomq.cli.queue_rows import blocked_notes, lapsed_note
 
     seen = note.seen

@@ -33,8 +33,8 @@ from echomq.identity.times import parse_duration
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from echomq.app.inspect.actions import Action, FoundJob, Outcome
-    from echomq.app.inspect.search import Query, Search
+    from echomq.app.inspect.changes.actions import Action, FoundJob, Outcome
+    from echomq.app.inspect.searching.search import Query, Search
     from echomq.protocol.views.job_view import JobView
     from echomq.wire import Connector
 
@@ -189,10 +189,10 @@ def jobs(
       echomq jobs --name tasks.send --cancel
       echomq jobs mail --state completed --remove
     """
-    from echomq.app.inspect.actions import Outcome
     from echomq.app.inspect.arguments import ValueWriter
+    from echomq.app.inspect.changes.actions import Outcome
     from echomq.app.inspect.lanes import id_of_lane
-    from echomq.app.inspect.search import Query, Search, places_of
+    from echomq.app.inspect.searching.search import Query, Search, places_of
     from echomq.app.inspect.waits import checked_wait
     from echomq.cli import output
     from echomq.cli.result_removal import remove_results
@@ -284,7 +284,7 @@ def dead(
       echomq dead mail --retry --name tasks.send
       echomq dead mail --purge --older-than 7d --yes
     """
-    from echomq.app.inspect.search import Query
+    from echomq.app.inspect.searching.search import Query
 
     action = chosen_action({"--retry": retry, "--purge": purge})
     if action and queue is None:
@@ -328,7 +328,7 @@ def _change(
 
     Return the outcome, and the number of matching jobs that were not changed.
     """
-    from echomq.app.inspect import actions
+    from echomq.app.inspect.changes import actions
     from echomq.cli import output
 
     with progress() as show:
@@ -437,7 +437,7 @@ def _list(
 
 def _hint(query: Query, kept: int) -> str | None:
     """Return a hint that explains why a search may have found nothing, or None."""
-    from echomq.app.inspect.completed import NONE_KEPT_HINT
+    from echomq.app.inspect.searching.completed import NONE_KEPT_HINT
 
     if "completed" in query.places and not kept:
         return NONE_KEPT_HINT
@@ -447,7 +447,7 @@ def _hint(query: Query, kept: int) -> str | None:
 
 
 def _filter_hint(query: Query) -> str | None:
-    from echomq.app.inspect.text_search import names_an_argument
+    from echomq.app.inspect.searching.text_search import names_an_argument
 
     if "*" in (query.error or ""):
         return "* matches an id or number only if --error is a complete error, exactly as echomq failures shows it"
@@ -459,7 +459,7 @@ def _filter_hint(query: Query) -> str | None:
 def _list_dead(
     conn: Connector, queue: str | None, queues: Sequence[str], query: Query, limit: int, *, payload: bool, json: bool
 ) -> None:
-    from echomq.app.inspect.search import Search
+    from echomq.app.inspect.searching.search import Search
     from echomq.cli import job_rows
     from echomq.protocol.composition import one, or_refusal, together
     from echomq.protocol.views import queue_view

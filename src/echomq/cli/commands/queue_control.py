@@ -234,7 +234,7 @@ def set_(
       echomq set mail --keep-dead 10000 --keep-dead-for 7d
       echomq set mail --rate none
     """
-    from echomq.app.inspect.settings import change_settings, dead_to_delete
+    from echomq.app.inspect.changes.settings import change_settings, dead_to_delete
     from echomq.cli import output, queue_rows
     from echomq.protocol.views import queue_view
 

@@ -188,9 +188,9 @@ def worker(
     from echomq._system import system
     from echomq.app.processes.app_loader import Address
     from echomq.app.processes.pool_place import PROCESS_VARIABLE
-    from echomq.app.worker.own_process import leave_pid_1
-    from echomq.app.worker.preload import preloaded
-    from echomq.app.worker.recycling import Restart
+    from echomq.app.worker.lifecycle.own_process import leave_pid_1
+    from echomq.app.worker.lifecycle.preload import preloaded
+    from echomq.app.worker.lifecycle.recycling import Restart
     from echomq.app.worker.worker import Worker, WorkerOptionsDict
     from echomq.cli.log_format import configure
 

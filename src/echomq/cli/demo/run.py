@@ -209,7 +209,7 @@ def _worker_process(queue: str, home: Path, scratch: Path) -> Generator[subproce
 
 def main(queue: str, home: str, scratch: str, demo_pid: str) -> None:
     """Serve the demo's queues until standard input ends."""
-    from echomq.app.worker.own_process import new_runner
+    from echomq.app.worker.lifecycle.own_process import new_runner
     from echomq.app.worker.worker import Worker
 
     mq = demo_jobs(queue, Path(home), Path(scratch) / RECORDS).mq

@@ -13,7 +13,7 @@ from typing import Final
 from echomq.app.inspect.overview import envelope_of, job_name
 from echomq.app.inspect.queues import QueueInfo
 from echomq.app.payload.encoding import Envelope
-from echomq.app.schedules.timeline import ComingRuns, Part, Timeline, Unlisted, timelines
+from echomq.app.schedules.upcoming import ComingRuns, Part, Timeline, Unlisted, timelines
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit

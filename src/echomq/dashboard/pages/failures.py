@@ -9,7 +9,7 @@ from typing import Final
 
 from echomq.app.inspect.failures import FailureInfo, key_of
 from echomq.app.inspect.queues import QueueInfo
-from echomq.app.inspect.time_range import LAST_HOUR
+from echomq.app.inspect.searching.time_range import LAST_HOUR
 from echomq.app.inspect.trouble import count_text
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.job_filter import chosen_times, time_fields

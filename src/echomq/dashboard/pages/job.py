@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from echomq.app.inspect import own_ids, send_again
+from echomq.app.inspect.changes import send_again
 from echomq.app.inspect.flow_picture import flow_picture, may_be_in_a_flow
 from echomq.app.inspect.jobs import JobInfo, info_of_details
 from echomq.app.inspect.queue_names import Scope
-from echomq.app.inspect.row_words import state_word
+from echomq.app.inspect.searching import own_ids
+from echomq.app.inspect.waiting.row_words import state_word
 from echomq.app.payload.return_values import generator_in
-from echomq.dashboard import edit_and_resend, flow_drawing, page_parts, timeline_drawing
+from echomq.dashboard import flow_drawing, page_parts, timeline_drawing
 from echomq.dashboard.arguments import arguments, as_text, masked, result, yielded
+from echomq.dashboard.forms import edit_and_resend
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import dot, duration, link, moment, section

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import compress
 from typing import Final
 
-from echomq.app.inspect.completed import HOW_TO_KEEP, NONE_KEPT
+from echomq.app.inspect.searching.completed import HOW_TO_KEEP, NONE_KEPT
 from echomq.app.inspect.trouble import count_text
 from echomq.app.inspect.waits import KINDS
 from echomq.dashboard import job_leads, page_parts, shared_reads

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from echomq.app.inspect.queues import QueueInfo, queue_infos
-from echomq.dashboard import page_parts, queue_settings, run_history
+from echomq.dashboard import page_parts, run_history
+from echomq.dashboard.forms import queue_settings
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import dot, link, short

@@ -9,8 +9,9 @@ from typing import Final, NamedTuple
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.schedule_runs import last_runs
 from echomq.app.schedules.schedule_handle import ScheduleInfo, preview, schedule_info
-from echomq.dashboard import backfill_form, backfill_progress, page_parts, run_history
+from echomq.dashboard import backfill_progress, page_parts, run_history
 from echomq.dashboard.arguments import arguments
+from echomq.dashboard.forms import backfill_form
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import below, dot, duration, empty, link, moment, section, short

@@ -2,7 +2,7 @@
 
 This happens when a worker starts, since it may have new time zone data, and when the server's clock goes back.
 
-For comparing the stored schedules with the code, see `app/worker/schedule_sync.py`.
+For comparing the stored schedules with the code, see `app/worker/declared_schedules/schedule_sync.py`.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ end
 
 local function has_text(text, wanted) return string.find(text, wanted, 1, true) end
 
--- Whether `short` is a dotted name, and `long` has further packages before it. The same rule is in `inspect/why.py`.
+-- Whether `short` is a dotted name, and `long` has further packages before it. The same rule is in `inspect/waiting/why.py`.
 local function has_longer_path(long, short)
   return has_text(short, '.') and string.sub(long, -#short - 1) == '.' .. short
 end

@@ -1,0 +1,1 @@
+"""The changes that an operator makes to jobs and queues."""

@@ -1,0 +1,253 @@
+"""Retry, cancel, remove, promote or resend a single job, or all jobs that match a search."""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from itertools import compress, islice
+from typing import Any, Final, Literal, NamedTuple, TypeAlias
+
+from echomq.app.inspect.changes.dead_flows import revival
+from echomq.app.inspect.changes.send_again import can_send_again, send_again
+from echomq.app.inspect.queue_names import Scope
+from echomq.app.inspect.searching.search import PLACES, SCAN, Progress, Query, Search
+from echomq.identity.text import counted
+from echomq.protocol.call import Plan
+from echomq.protocol.composition import one, together
+from echomq.protocol.errors import InvalidInputError, LockedError, Refusal, StateError, refusal_of
+from echomq.protocol.replies import Rescheduling, State
+from echomq.protocol.verbs import admin, jobs, lanes
+from echomq.protocol.verbs.admin import Cancellation
+from echomq.protocol.verbs.flow_notices import deliver_outbox
+from echomq.protocol.views import failing_jobs
+from echomq.protocol.views.handle_view import sleeps_or_receives
+from echomq.protocol.views.relatives import Place
+
+_log: Final = logging.getLogger("echomq")
+
+_RESEND_BATCH_SIZE: Final = 100
+"""How many jobs are resent concurrently. This is limited because each job is read in full."""
+
+Action: TypeAlias = Literal["retry", "promote", "cancel", "remove", "resend"]
+
+_ALLOWED_PLACES: Final = {
+    "retry": ({"dead"}, "only dead jobs can be retried"),
+    "promote": ({"scheduled", "failing"}, "only scheduled jobs can be promoted"),
+    "cancel": (set(PLACES) - {"dead", "completed"}, "they have already finished, and can only be retried or removed"),
+    "remove": (set(PLACES) - {"active", "completed"}, "cancel them first"),
+    "resend": ({"completed"}, "only completed jobs can be sent again, so filter by the state 'completed'"),
+}
+"""For each action, the job states (search places) that it applies to, and the error text for any other state."""
+
+
+class FoundJob(NamedTuple):
+    """A job to act on, with the state in which it was found."""
+
+    queue: str
+    id: str
+    state: State
+
+
+class Targets(NamedTuple):
+    """The jobs that an action will change."""
+
+    jobs: list[FoundJob]
+    skipped: int = 0
+    """How many jobs were left out because the search text occurs only in the name of their sleep, signal or gather."""
+
+    def skipped_note(self, wait_filter: str) -> str:
+        """Return a note about the skipped jobs, if any. `wait_filter` is the user-facing name of `waits_for`."""
+        if not self.skipped:
+            return ""
+        return (
+            f"Skipping {counted(self.skipped, 'job')} where the text matches only the name of a wait. "
+            f"To include such jobs, use {wait_filter}."
+        )
+
+
+class Outcome(NamedTuple):
+    """The result of an action. `done` is the number of chosen jobs on which it succeeded."""
+
+    done: int
+    along: int = 0
+    """The number of other jobs in the same flows that were retried along with the chosen jobs."""
+    cancelled: int = 0
+    """How many of the retried jobs, chosen or not, had been cancelled."""
+
+    @property
+    def besides(self) -> str:
+        """The text to append to the message that reports a retry.
+
+        It says how many other jobs of the same flows were retried too, and how many of the jobs had been cancelled.
+        """
+        along = f", and {self.along:,} more in the same flows" if self.along else ""
+        return along + (f"; {self.cancelled:,} of these jobs had been cancelled" if self.cancelled else "")
+
+
+def check_not_blank(what: str, value: str | None) -> None:
+    """Reject a blank filter for a bulk action, such as one from an unset variable, because it would match every job."""
+    if value is not None and not value.strip():
+        raise InvalidInputError(f"nothing was changed: the filter {what!r} is empty; pass a value, or omit the filter")
+
+
+def targets(
+    queues: Sequence[str], query: Query, action: Action, most: int = sys.maxsize, progress: Progress | None = None
+) -> Plan[Targets]:
+    """List the matching jobs that an action applies to, so that their number is known before anything changes."""
+    for filter_name, value in (("error", query.error), ("text", query.text), *(("name", name) for name in query.names)):
+        check_not_blank(filter_name, value)
+    allowed, why_not = _ALLOWED_PLACES[action]
+    places = tuple(place for place in query.places if place in allowed)
+    if not places and query.places != ("completed",):
+        state = query.places[0].replace("failing", "retrying")
+        raise InvalidInputError(f"cannot {action} {state} jobs: {why_not}")
+    search = Search(queues, replace(query, places=places), progress=progress)
+    found: dict[tuple[str, str], State] = {}
+    skipped: set[tuple[str, str]] = set()
+    while search.next and len(found) < most:
+        for job in (yield from search.take(most - len(found), SCAN)):
+            if action == "promote" and job.state is not State.SCHEDULED and job.due_ms is None:
+                continue
+            if query.matches_only_by_wait(job):
+                skipped.add((job.queue, job.id))
+            elif job.id.startswith("JOB") and job.created_ms is not None:
+                found[job.queue, job.id] = job.state
+    return Targets([FoundJob(queue, job_id, state) for (queue, job_id), state in found.items()], len(skipped))
+
+
+def missed_note(query: Query, action: Action, chosen: Sequence[FoundJob]) -> Plan[str]:
+    """After cancelling or removing retrying jobs, return a note if others match by now, or else "".
+
+    A job that has just failed is among those that its queue tracks, which a search reads first.
+    """
+    if action not in ("cancel", "remove") or query.places != ("failing",):
+        return ""
+    known = {job.id for job in chosen}
+    for queue in sorted({job.queue for job in chosen}):
+        found = yield from Search([queue], query).take(scan=failing_jobs.MOST)
+        if any(job.id not in known and not query.matches_only_by_wait(job) for job in found):
+            return f"more jobs in queue {queue} began retrying in the meantime: pause it, and repeat the action"
+    return ""
+
+
+def remarks(action: Action, chosen: Sequence[FoundJob], scope: Scope) -> Plan[list[str]]:
+    """Describe an action's side effects, as sentences to show before the confirmation prompt."""
+    if action == "promote":
+        count = sum((yield from together(one(sleeps_or_receives(job.queue, job.id)) for job in chosen)))
+        return [f"For {counted(count, 'job')}, this ends a sleep or times out a wait for a signal."] if count else []
+    if action == "resend":
+        can_resend = yield from _in_batches(can_send_again(job.queue, job.id) for job in chosen)
+        why = "because the arguments were results of child jobs or are no longer kept"
+        return [] if all(can_resend) else [f"{counted(can_resend.count(False), 'job')} cannot be sent again, {why}."]
+    if action != "retry":
+        return []
+    found = yield from revival([(job.queue, job.id) for job in chosen], scope)
+    sentences = (
+        [f"This also retries {counted(len(found.along), 'more dead job')} in the same flows."] if found.along else []
+    )
+    if count := len(found.cancelled):
+        sentences.append(f"This includes {counted(count, 'cancelled job')}.")
+    if count := len(found.refused):
+        sentences.append(f"{counted(count, 'job')} cannot run again, because a child job was deleted.")
+    return sentences
+
+
+def apply(
+    action: Action,
+    chosen: Sequence[FoundJob],
+    scope: Scope,
+    reason: str = "cancelled",
+    *,
+    functions: Mapping[str, Any] | None = None,
+) -> Plan[Outcome]:
+    """Apply the action to the jobs, some of which another client may have changed since they were found.
+
+    `functions` are the app's job functions, which `send_again` needs.
+    """
+    if action in ("resend", "retry"):
+        chosen = sorted(chosen)  # oldest first, for ordered lanes
+    if action == "resend":
+        sent = yield from _in_batches(_resend(job, functions or {}, alone=len(chosen) == 1) for job in chosen)
+        return Outcome(sum(sent))
+    if action == "retry":
+        return (yield from _retry([(job.queue, job.id) for job in chosen], scope))
+    done = sum((yield from together(_apply(action, job, reason) for job in chosen)))
+    if action == "remove":
+        yield from together(map(deliver_outbox, {job.queue for job in chosen}))
+    return Outcome(done)
+
+
+def _in_batches(plans: Iterator[Plan[bool]]) -> Plan[list[bool]]:
+    results: list[bool] = []
+    while batch := list(islice(plans, _RESEND_BATCH_SIZE)):
+        results += yield from together(batch)
+    return results
+
+
+def _apply(action: Action, job: FoundJob, reason: str) -> Plan[bool]:
+    if action == "promote":
+        return (yield from promote(job.queue, job.id))
+    if action == "cancel":
+        return (yield admin.cancel_job(job.queue, job.id, reason=reason)) is not Cancellation.GONE
+    if job.state is State.DEAD:  # delete it only if it is still dead, as it may have been retried since
+        return bool((yield admin.purge_dead(job.queue, [job.id])))
+    return (yield from _remove(job.queue, job.id))
+
+
+def retry(queue: str, job_id: str, scope: Scope) -> Plan[bool]:
+    """Run a dead job again, with its flow. Return False if it is not dead; raise `StateError` if a child is deleted."""
+    return bool((yield from _retry([(queue, job_id)], scope)).done)
+
+
+def _retry(chosen: Sequence[Place], scope: Scope) -> Plan[Outcome]:
+    found, done = (yield from revival(chosen, scope)), set[Place]()
+    # The server refuses to retry a job whose child was deleted, and its error names that child.
+    for level in (list(dict.fromkeys(found.refused.values())), *found.levels):
+        worked = yield from together(_reprocess(job, alone=len(chosen) == 1) for job in level)
+        done.update(compress(level, worked))
+    return Outcome(len(done.intersection(chosen)), len(done & found.along), len(done & found.cancelled))
+
+
+def _reprocess(job: Place, *, alone: bool) -> Plan[bool]:
+    try:
+        return bool((yield admin.reprocess_job(*job)))
+    except StateError as error:
+        if refusal_of(error) is not Refusal.NOT_DEAD:
+            if alone:
+                raise
+            _log.warning("%s", error)
+        return False
+
+
+def _resend(job: FoundJob, functions: Mapping[str, Any], *, alone: bool) -> Plan[bool]:
+    try:
+        return bool((yield from send_again(job.queue, job.id, functions)))
+    except StateError as error:
+        if alone:
+            raise
+        _log.warning("%s", error)
+        return False
+
+
+def remove(queue: str, job_id: str) -> Plan[bool]:
+    """Delete a job, and notify its parent. Return False if the job is running or gone."""
+    if removed := (yield from _remove(queue, job_id)):
+        yield from deliver_outbox(queue)
+    return removed
+
+
+def _remove(queue: str, job_id: str) -> Plan[bool]:
+    try:
+        return bool((yield admin.remove_job(queue, job_id)))
+    except LockedError:
+        return False
+
+
+def promote(queue: str, job_id: str) -> Plan[bool]:
+    """Make a job due now. Return True only if the job was scheduled, or its ordered lane was waiting for it."""
+    try:
+        return (yield jobs.reschedule(queue, job_id, delay_ms=0)) is not Rescheduling.GONE
+    except StateError:
+        return bool((yield lanes.end_wait(queue, job_id)))

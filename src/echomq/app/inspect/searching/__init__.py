@@ -1,0 +1,1 @@
+"""Finds jobs by state, name, time, text and own id."""

@@ -1,0 +1,1 @@
+"""Explains why a job, a lane or a queue is waiting."""

@@ -1,0 +1,1 @@
+"""Jobs that resume: steps, cursors, sleeps, signals and `gather`, and the memo that records them."""

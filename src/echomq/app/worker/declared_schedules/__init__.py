@@ -1,0 +1,1 @@
+"""Keeps the schedules on the server equal to those that the app declares in code."""

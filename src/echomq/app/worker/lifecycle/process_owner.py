@@ -1,0 +1,180 @@
+"""The parts that `Worker.run` adds to `Worker.serve`: an event loop, stop signals, and deciding to end the process.
+
+`process_end.py` ends the process, and `own_process.py` has the calls to the interpreter and the operating system.
+"""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from functools import partial
+from typing import Protocol
+
+from echomq._system import system
+from echomq.app.execution.host import Host
+from echomq.app.execution.job_log import JobLog
+from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
+from echomq.app.worker.lifecycle import exit_watch, own_process
+from echomq.app.worker.lifecycle.own_process import call_after, log
+from echomq.app.worker.lifecycle.process_end import ProcessEnd
+from echomq.app.worker.lifecycle.recycling import Restart
+from echomq.app.worker.lifecycle.signals import RecentSignals, StopSignals, watch_signals_after_loop
+from echomq.app.worker.stopping import Stopping
+from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.consumer import abandoned_tasks
+from echomq.runtime.consumer.held_jobs import HeldJobs
+
+
+class _Worker(Protocol):
+    standalone: bool
+    supervised: bool
+    worn: str | None
+
+    async def serve(self) -> None: ...
+    def stop(self) -> None: ...
+
+
+class ProcessOwner:
+    """Runs a worker's event loop, handles its signals and decides when to end its process.
+
+    Outside `run`, it never ends the process.
+    """
+
+    def __init__(self, worker: _Worker, stopping: Stopping, host: Host, job_log: JobLog) -> None:
+        self._worker = worker
+        self._stopping = stopping
+        self._host = host
+        self.end_s = stopping.grace_ms / 1_000 + own_process.MARGIN_S
+        """How long this process, or one of its job processes, may take to end."""
+        self._end = ProcessEnd(host.lifespan, job_log, self.end_s, self._due_restart)
+        self.owns_process = False
+        self._restart: Restart | None = None
+        self._was_signalled = False
+        self._was_cut_short = False
+        self._signals = RecentSignals()
+
+    @property
+    def is_replaceable(self) -> bool:
+        """Whether a new process will replace the worker if it stops at a recycling limit."""
+        return self._worker.supervised or (self._restart is not None and not self._stopping.was_ever_requested)
+
+    def run(self, restart: Restart | None = None) -> None:
+        """See `Worker.run`. `restart` replaces the process when the worker reaches a recycling limit."""
+        own_process.check_can_run_loop()
+        self.owns_process = self._is_dedicated() or own_process.is_main_program()
+        self._restart, self._was_signalled, self._was_cut_short = restart, False, False
+        self._signals = RecentSignals()
+        if self.owns_process:
+            own_process.leave_pid_1()
+            system.use_utf8()
+        try:
+            with nullcontext() if self._is_dedicated() else own_process.keeping_signal_handlers():
+                self._run_loop()
+        finally:
+            self.owns_process = False
+
+    def _run_loop(self) -> None:
+        stopping, host = self._stopping, self._host
+        # Don't use the runner in a `with` block, because exiting the block would wait for every thread.
+        runner = own_process.new_runner()
+        try:
+            own_process.run_to_completion(runner, self._serve_with_signals(), lambda: stopping.takes_requests)
+        except BaseException:
+            runner.close()
+            raise
+        running = host.in_threads or abandoned_tasks.still_running(runner.get_loop())
+        cannot_wait = self._due_restart() is not None or (self._is_dedicated() and stopping.at_once.is_set())
+        if not (running or cannot_wait or self._was_cut_short or host.lifespan.stuck):
+            # Start watching first, because closing the runner waits for the threads of its executor.
+            if self._may_end_process():
+                exit_watch.name_leftover_threads()
+            if self._worker.supervised and self._worker.worn is not None:
+                exit_watch.limit_exit(self.end_s)
+            runner.close()
+            if self._worker.standalone:
+                self._signals.ignore_duplicates_at_exit()
+        elif self._may_end_process():
+            if not self._worker.supervised:
+                stop = partial(stopping.stop_soon, at_once=self._is_stopping())
+                watch_signals_after_loop(stop, self._end.now, self._signals)
+            self._end.in_order()
+        else:
+            if host.in_threads:
+                log.warning(
+                    "the worker has stopped, but some jobs are still running in threads; their results will be ignored"
+                )
+            own_process.close_without_waiting(runner.get_loop())
+
+    async def _serve_with_signals(self) -> None:
+        with StopSignals(
+            self._on_signal,
+            is_stopping=self._is_stopping,
+            may_exit=lambda: self._stopping.may_exit and self.owns_process,
+            end=self._end.now,
+            on_first=self._stopping.note_request,
+            grace_ms=self._stopping.grace_ms,
+            supervised=self._worker.supervised,
+            arrivals=self._signals,
+        ):
+            await self._worker.serve()
+
+    def _on_signal(self) -> None:
+        self._was_signalled = True
+        self._worker.stop()
+
+    # Methods that the worker calls while it serves
+
+    def note_cut_short(self) -> None:
+        """Record that the worker abandoned its startup or an overdue job, either of which may still be running."""
+        self._was_cut_short = True
+
+    def hold(self, held: HeldJobs, queue: str, active: ActiveJob, is_running: bool) -> bool:
+        """Add a job that outlasted the grace period to `held` if it may still be running. Return whether it was added.
+
+        A held job is handed back to its queue only when the process exits. So no job is held if the worker is not
+        allowed to end its process.
+        """
+        self.note_cut_short()
+        is_running = is_running or (queue in self._host.batches.capacities and self._host.batches.is_calling)
+        return self._may_end_process() and self._end.hold(held, queue, active, is_running=is_running)
+
+    def hurry(self) -> None:
+        """End the process after a short delay, even if shutdown hooks or `atexit` functions are still running.
+
+        Safe in any thread.
+        """
+
+        def end() -> None:
+            if self._may_end_process():
+                self._end.now("the worker was told to stop at once")
+
+        if self._may_end_process():
+            call_after(CLEANUP_TIMEOUT_S, end)
+
+    def limit_hooks_before_restart(self) -> None:
+        """If the process is to be restarted, give the shutdown hooks no longer than the grace period."""
+        if self._due_restart() is not None:
+            call_after(max(self._stopping.grace_ms / 1_000, CLEANUP_TIMEOUT_S), self._end.restart_despite_hooks)
+
+    def on_tasks_cancelled(self) -> None:
+        """Exit without handing jobs back, because a job has cancelled the worker's own tasks.
+
+        This does nothing if the worker is stopping or doesn't own the process, since the cause may then not be a job.
+        """
+        if self.owns_process and not self._is_stopping():
+            log.error(
+                "a job cancelled the worker's tasks or stopped its event loop; the worker is exiting, and its active "
+                "jobs will stall"
+            )
+            own_process.end_process(1)
+
+    def _is_dedicated(self) -> bool:
+        return self._worker.standalone or self._worker.supervised
+
+    def _is_stopping(self) -> bool:
+        return self._stopping.requested.is_set()
+
+    def _may_end_process(self) -> bool:
+        return self.owns_process and (self._is_dedicated() or self._was_signalled)
+
+    def _due_restart(self) -> Restart | None:
+        return None if self._worker.worn is None or self._stopping.was_ever_requested else self._restart
