@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import Iterable, Iterator
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
@@ -24,7 +24,6 @@ from echomq.app.inspect.queue_names import all_queues
 from echomq.app.jobs.flow_tree import CallOrFlow, Flow, has_ordered_flow, planned
 from echomq.app.jobs.job_function import Bound, call_text
 from echomq.app.jobs.resuming.gather_pairing import fingerprint, paired
-from echomq.app.jobs.resuming.memo import Memo
 from echomq.app.payload.memo_values import MemoValue, words
 from echomq.app.payload.return_values import NOT_KEPT
 from echomq.identity.errors import InvalidInputError
@@ -41,6 +40,10 @@ from echomq.protocol.verbs.admission import Admitted, admit_many
 from echomq.protocol.verbs.memo import OWN_PREFIX, link_to, of_child, read_in_steps
 from echomq.protocol.verbs.results import statuses
 from echomq.runtime.outcomes import Later
+
+if TYPE_CHECKING:
+    # Not imported at run time, because a running 0.6 may load this module, and could not load that one.
+    from echomq.app.jobs.resuming.memo import Memo
 
 _log: Final = logging.getLogger("echomq.worker")
 
