@@ -92,7 +92,9 @@ class _Inbox(asyncio.Protocol):
 class JobProcess:
     """A handle on one job process, whose subprocesses end with it. Use it only on the loop that created it."""
 
-    def __init__(self, main: JobProcessMain, address: Address, folder: Path | None) -> None:
+    def __init__(
+        self, main: JobProcessMain, address: Address, folder: Path | None, imports: tuple[str, ...] = ()
+    ) -> None:
         self._loop = asyncio.get_running_loop()
         self.jobs = 0
         self.rss = 0
@@ -114,7 +116,9 @@ class JobProcess:
                 on_error.enter_context(ours)
                 with theirs:
                     fd, label = theirs.fileno(), f"echomq job {address.target}"
-                    process, self._socket = start(partial(main, address), label, system.KILL, folder, (fd,))
+                    process, self._socket = start(
+                        partial(main, address), label, system.KILL, folder, (fd,), imports=imports
+                    )
                 on_error.enter_context(self._socket)
                 self._tree = tree_of(process)
                 on_error.pop_all()

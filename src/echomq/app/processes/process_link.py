@@ -38,11 +38,17 @@ _READ_BYTES: Final = 65_536
 _ROOT: Final = str(Path(__file__).parents[3])
 _BOOTSTRAP: Final = (
     "import sys; sys.path.insert(0, sys.argv[1]); import echomq.app.processes.process_link as link; "
-    "link.has_old_parent = False; link.main()"
+    "link.has_old_parent = False; link.first_imports = {imports!r}; link.main()"
 )
+"""The program of a fresh interpreter. After an upgrade or a rollback on disk, it runs another release's `main`.
+
+So it passes newer values as attributes, which an older release ignores.
+"""
 
 has_old_parent: bool = True
 """In a child, whether release 0.6 has started it, after an upgrade on disk. A newer parent resets this."""
+first_imports: tuple[str, ...] = ()
+"""In a fresh interpreter, the `imports` that its parent has passed to `start`."""
 
 _starting: Final = threading.RLock()
 """A lock that keeps jobs from forking while a child process starts.
@@ -151,16 +157,22 @@ def start(
     death_signal: signal.Signals,
     folder: Path | None = None,
     pass_fds: tuple[int, ...] = (),
+    *,
+    imports: tuple[str, ...] = (),
 ) -> tuple[ChildProcess, socket.socket]:
     """Start a child that runs `child_main`. Return the process and the parent's end of the link.
 
     `label` appears in the process list, unless the child is a fork. On Linux, the child gets `death_signal` when this
     process ends, and a fresh interpreter also when the calling thread ends. It starts in `folder`, if that still
     exists, and inherits the environment and `pass_fds`. Raises `OSError` if no process can be started.
+
+    A fresh interpreter first imports the modules in `imports`, with the garbage collector paused. They must not import
+    any of the user's code.
     """
     ours, theirs = system.socket_pair()
     try:
-        arguments = ["-c", _BOOTSTRAP, _ROOT, str(theirs.fileno()), str(os.getpid()), str(int(death_signal)), label]
+        program = _BOOTSTRAP.format(imports=imports)
+        arguments = ["-c", program, _ROOT, str(theirs.fileno()), str(os.getpid()), str(int(death_signal)), label]
         cwd = folder if folder is not None and folder.is_dir() else None
         fds = (theirs.fileno(), *pass_fds)
         process: ChildProcess
@@ -227,9 +239,9 @@ def main() -> None:
     link = ProcessLink.inherited(int(number))
     pickled = _receive_main(link)
     pause_collector()
-    # Import with the garbage collector paused. The pause must end before unpickling, which may import user code.
-    import_module("echomq.app.execution.dispatcher")
-    resume_collector()
+    for name in first_imports:
+        import_module(name)
+    resume_collector()  # before unpickling, which may import the user's code
     child_main: ChildMain = pickle.loads(pickled)  # noqa: S301  (from the process that has started this one)
     sys.exit(child_main(link))
 

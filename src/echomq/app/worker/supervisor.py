@@ -206,7 +206,7 @@ class Supervisor:
         label = f"echomq worker {self._address.target} {place.number}/{len(self._places)}"
         main = partial(run_supervised, self._address, self._options, number=place.number - 1, is_first=not self._served)
         try:
-            process, end = start(main, label, signal.SIGTERM)
+            process, end = start(main, label, signal.SIGTERM, imports=(__name__,))
         except OSError as error:
             self._restart_later(place, f"could not be started: {error}")
             return
