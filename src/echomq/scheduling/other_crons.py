@@ -24,9 +24,8 @@ def refuse_eventbridge(text: str) -> None:
     weekday = "SAT" if weekday == "L" else _WEEKDAY_NUMBER.sub(_named_from_sunday, weekday)
     years = "" if year == "*" else f", and limit it to {year:.40} with start= and end="
     raise InvalidInputError(
-        f"cron line {text!r:.200} looks like Amazon EventBridge syntax, which begins with the minute, ends with the "
-        "year "
-        f"and counts weekdays from Sunday: write {' '.join([*times, weekday])!r:.200}{years}"
+        f"cron line {text!r:.200} looks like Amazon EventBridge syntax, which begins with the minute, "
+        f"ends with the year and counts weekdays from Sunday: write {' '.join([*times, weekday])!r:.200}{years}"
     )
 
 

@@ -23,8 +23,8 @@ FIELDS: Final = ("from", "to", "at_once")
 def form(visit: Visit, mistake: InvalidInputError | None = None) -> Html:
     """Return the form's fields, preceded by an error message if the submitted values were invalid."""
     return html(
-        "{}<p>This sends one job for each past scheduled time. Times are in {}, and a date without a time means the "
-        "start of that day.</p>"
+        "{}<p>This sends one job for each past scheduled time. "
+        "Times are in {}, and a date without a time means the start of that day.</p>"
         '<label><span>From, such as 2026-03-01, monday 9:00 or 7d</span><input name="from" value="{}" '
         "autofocus></label>"
         "{}{}",
@@ -55,8 +55,8 @@ def summary(found: Backfill) -> Html:
     """
     first_ms, last_ms = found.intervals[0][1], found.intervals[-1][1]
     return html(
-        "<p>The jobs start oldest first. A scheduled time is skipped if its job from an earlier backfill is still "
-        "waiting or running.</p>"
+        "<p>The jobs start oldest first. "
+        "A scheduled time is skipped if its job from an earlier backfill is still waiting or running.</p>"
         "<dl><dt>First time</dt><dd>{0}</dd><dt>Last time</dt><dd>{1}</dd><dt>Lane</dt><dd>{2}</dd>"
         '<dt>Jobs at once</dt><dd>{3}</dd></dl><input type="hidden" name="from" value="{4}">'
         '<input type="hidden" name="to" value="{5}"><input type="hidden" name="at_once" value="{6}">'

@@ -55,9 +55,8 @@ def form(visit: Visit) -> Html:
         by = function.defaults.sends.lane_by
         lane = by and f" If its lane came from the argument {by}, the copy's lane follows that argument."
     return html(
-        "<p>This sends a new job with a new id and the same queue, lane and priority, outside any flow. The original "
-        "job is not changed."
-        "{}{}{}</p><label>"
+        "<p>This sends a new job with a new id and the same queue, lane and priority, outside any flow. "
+        "The original job is not changed.{}{}{}</p><label>"
         '<span>Arguments, as JSON</span><textarea name="call" rows="12" spellcheck="false" autofocus>{}</textarea>'
         "</label>",
         lane,

@@ -28,17 +28,15 @@ def question(visit: Visit, name: str) -> tuple[str, Html, str, Html]:
     if do == "limit-lane":
         title, word = f"Limit {name}", "limit"
         text = html(
-            "<p>The maximum number of jobs in this lane that run at once, across all workers.</p><label><span>Jobs at "
-            "once</span>"
-            '<input name="limit" type="number" min="1" value="{}" autofocus></label>',
+            "<p>The maximum number of jobs in this lane that run at once, across all workers.</p>"
+            '<label><span>Jobs at once</span><input name="limit" type="number" min="1" value="{}" autofocus></label>',
             visit.param("was"),
         )
     else:
         title, word = f"Set the rate of {name}", "rate"
         text = html(
-            "<p>The maximum number of jobs in this lane started per period, across all workers.</p><label><span>Rate, "
-            "such as 10/s "
-            'or 100/1m</span><input name="rate" value="{}" autofocus></label>',
+            "<p>The maximum number of jobs in this lane started per period, across all workers.</p>"
+            '<label><span>Rate, such as 10/s or 100/1m</span><input name="rate" value="{}" autofocus></label>',
             visit.param("was"),
         )
     text += html(

@@ -100,9 +100,8 @@ def warning(visit: Visit) -> tuple[str, Html] | None:
         return None
     is_exact = new.keep_dead_for_ms is None or seen.dead <= shared_reads.SCAN
     return ("" if is_exact else "up to ") + counted(count, "dead job"), html(
-        "<p>Queue {} has {}. With this limit, workers will permanently delete the oldest, with their arguments, errors "
-        "and "
-        "logs.</p>{}",
+        "<p>Queue {} has {}. "
+        "With this limit, workers will permanently delete the oldest, with their arguments, errors and logs.</p>{}",
         short(queue),
         counted(seen.dead, "dead job"),
         sure,

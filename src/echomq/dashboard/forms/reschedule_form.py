@@ -23,8 +23,8 @@ FIELDS: Final = ("when",)
 def form(visit: Visit, mistake: str | None = None) -> Html:
     """Return the form's field, preceded by an error message if the submitted time was invalid."""
     return html(
-        "{}<p>Times are in {}, and a past time means now. A later time postpones the job's expiry by the same "
-        "amount.</p>"
+        "{}<p>Times are in {}, and a past time means now. "
+        "A later time postpones the job's expiry by the same amount.</p>"
         "<label><span>New time, such as tomorrow 9:00, 2027-01-04 9:00 or in 2h</span>"
         '<input name="when" value="{}" required autofocus></label>',
         mistake and note("Nothing was changed.", sentence(mistake)),

@@ -212,9 +212,9 @@ def _action_bar(visit: Visit, found: Listing) -> Html:
         )
 
     return html(
-        '<div class="bulk"><span class="all pager">{} shown {}{}</span><span class="some"><b class="picked"></b> '
-        "selected"
-        '</span><span class="acts all">{}</span><span class="acts some">{}</span></div>',
+        '<div class="bulk"><span class="all pager">{} shown {}{}</span>'
+        '<span class="some"><b class="picked"></b> selected</span>'
+        '<span class="acts all">{}</span><span class="acts some">{}</span></div>',
         counted(len(found.rows), "job"),
         visit.param("after") and link(visit.here(after=""), "First"),
         found.next and link(visit.here(after=found.next), "Next"),

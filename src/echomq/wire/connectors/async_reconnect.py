@@ -128,8 +128,7 @@ class Reconnector:
         if waiting >= self._max_pending:
             raise OverloadedError(
                 f"{call.verb} {call.subject}: too many calls are waiting for {self._address} "
-                f"({counted(waiting, 'call')}, and max_pending is "
-                f"{self._max_pending}); the call was not sent"
+                f"({counted(waiting, 'call')}, and max_pending is {self._max_pending}); the call was not sent"
             )
         if not self._scheduled:
             self._now = loop.time()
