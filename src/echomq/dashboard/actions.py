@@ -162,11 +162,11 @@ def act(visit: Visit) -> str:
         copy = edit_and_resend.send(visit) if do == "copy" else None
         count = 1 if copy else _change(visit, do)
     except EchoMQError as error:
-        _log.warning("%r tried %s, which failed: %r", visit.request.who, description, error)
+        _log.warning("user %r tried the action %s, which failed: %r", visit.request.who, description, error)
         raise
     finally:
         visit.readings.expire()
-    _log.info("%r did %s: %d changed", visit.request.who, description, count)
+    _log.info("user %r ran the action %s (%d changed)", visit.request.who, description, count)
     if copy:
         return visit.url("job", queue=visit.queue, id=copy, did=do, n=count)
     return _return_url(visit, did=do, n=count)

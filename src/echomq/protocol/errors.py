@@ -167,7 +167,7 @@ class StateError(ServerError):
 
 
 class RateError(ServerError):
-    """The queue has reached its concurrency or rate limit. The server's reply begins with `EMQRATE`."""
+    """The queue has reached its concurrency limit. The server's reply begins with `EMQRATE`."""
 
 
 class ServerFullError(ServerError):

@@ -42,7 +42,8 @@ def test_backfill_form_confirms_the_count_then_sends_and_logs_the_jobs(mq, slots
     with caplog.at_level(logging.INFO, "echomq.dashboard"):
         done = asked.press("Send 3 jobs")
     assert ("Sent 3 jobs for past scheduled times" in done.text, "Schedule sales" in done.text) == (True, True)
-    assert all(each in caplog.text for each in ("'ada' did backfill-schedule", "from='2025-02-28T15", "3 changed"))
+    logged = ("'ada' ran the action backfill-schedule", "from='2025-02-28T15", "3 changed")
+    assert all(each in caplog.text for each in logged)
     assert [each.limit for each in mq.inspect.lanes(mq.default_queue)] == [2]
     assert "Nothing changed" in asked.press("Send 3 jobs").text
     burst(mq)

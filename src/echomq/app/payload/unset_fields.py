@@ -114,7 +114,8 @@ def _collect(value: Any, path: Path, found: dict[Path, Any]) -> None:
         parts = parts_of(value)
     elif layout.is_root:
         found[path] = value
-        _collect(without_root(value), path, found)  # a model that it wraps has the same path, and takes its place
+        # If a root model wraps another model, both have this path, so the inner model replaces the root model.
+        _collect(without_root(value), path, found)
         return
     else:
         found[path] = value

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from echomq.cli.shared import WireText, parse_wire, server_and_fence
+from echomq.cli.shared import Fence, WireText, parse_wire, server_and_fence
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -33,14 +33,7 @@ def conformance(
         list[str] | None, typer.Option(help="Run only this scenario. May be repeated.", metavar="NAME")
     ] = None,
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
-    fence: Annotated[
-        str | None,
-        typer.Option(
-            metavar="TEXT",
-            help="The version string stored on the server, if you share it with another implementation of the "
-            "protocol.",
-        ),
-    ] = None,
+    fence: Fence = None,
 ) -> None:
     """Check that a server follows the protocol.
 
