@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 CLASSES = Path(__file__).with_name("pickled.txt").read_text().splitlines()
-"""Each public class of 0.6 that a program can pickle, under the path by which its pickles name it."""
+"""The public values and exceptions of 0.6, under the paths by which their pickles name them."""
 
 USED_BY_A_RUNNING_RELEASE = [
     # The parent of a fresh interpreter names these in the command line, or in the pickle of the child's main function.
