@@ -72,3 +72,10 @@ def test_list_suggested_for_a_day_or_a_weekday_has_the_same_times_and_no_warning
 def test_cron_command_prints_the_ambiguity_warning() -> None:
     done = cli("cron", "0 0 9 1-7 * MON")
     assert (done.returncode, "mon#1" in done.stderr) == (0, True)
+
+
+@pytest.mark.parametrize("line", ["0 0 * * *", "30 0 0 * * MON"])
+@pytest.mark.parametrize("zone", ["UTC", "Europe/Berlin"])
+def test_line_that_ends_with_a_time_zone_is_refused_with_the_advice_to_pass_tz(line: str, zone: str) -> None:
+    with pytest.raises(InvalidInputError, match=re.escape(f"time zone: write {line!r}, and pass tz={zone!r}")):
+        Cron(f"{line} {zone}")

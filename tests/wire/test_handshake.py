@@ -319,11 +319,12 @@ def test_eviction_warning_is_logged_even_when_config_is_denied(
     assert "noeviction" in warning
 
 
+@pytest.mark.parametrize("granted", ["~{emq}:* +@all", "~* &* +@all -time"], ids=["keys", "time"])
 def test_missing_permissions_warning_gives_a_working_acl_command(
-    start_server: StartServer, caplog: pytest.LogCaptureFixture
+    start_server: StartServer, caplog: pytest.LogCaptureFixture, granted: str
 ) -> None:
     server = start_server(aof=True, options=SYNCS)
-    url = with_user(server, "~{emq}:*", "+@all")
+    url = with_user(server, *granted.split())
     [warning] = warnings(server, caplog, url)
     rules = warning.partition("ACL SETUSER ann ")[2].split()
     with server.client() as client:

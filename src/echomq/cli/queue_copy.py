@@ -74,7 +74,7 @@ class QueueCopy:
         for queue in self.queues:
             if queue not in self._at_source:
                 raise InvalidInputError(
-                    f"the source has no queue {queue!r}; nearest: {nearest(queue, self._at_source)}"
+                    f"the source has no queue {queue!r:.200}; nearest: {nearest(queue, self._at_source)}"
                 )
         _refuse_workers("source", self._source, self._at_source)
         _refuse_workers("destination", self._destination, self._at_destination)

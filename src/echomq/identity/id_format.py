@@ -59,7 +59,7 @@ def _invalid_id_error(text: object, namespace: str = "") -> IdError:
         f"{LENGTH} in total"
     )
     if not isinstance(text, str):
-        return IdError(f"{kind} must be str, not {type(text).__name__}: {text!r}; expected {allowed}")
+        return IdError(f"{kind} must be str, not {type(text).__name__}: {text!r:.200}; expected {allowed}")
     if len(text) != LENGTH:
         why = f"has {counted(len(text), 'character')}"
     elif _NAMESPACE(text[:3]) is None:
@@ -70,7 +70,7 @@ def _invalid_id_error(text: object, namespace: str = "") -> IdError:
         why = f"has the namespace {text[:3]}"
     else:
         why = "encodes a number of 2^63 or more"
-    return IdError(f"{text!r} is not a {kind}: it {why}; expected {allowed}")
+    return IdError(f"{text!r:.200} is not a {kind}: it {why}; expected {allowed}")
 
 
 def check(text: str) -> str:

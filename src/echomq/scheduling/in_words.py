@@ -19,6 +19,7 @@ from echomq.scheduling.wall_clock import datetime_of
 
 _UNITS: Final = {"day": 86_400_000, "hour": 3_600_000, "minute": 60_000, "second": 1_000, "millisecond": 1}
 _MAX_LISTED: Final = 6
+_OPEN_STEP: Final = re.compile(r"[*\d]+/(\d+)")
 
 
 def span_words(span_ms: int) -> str:
@@ -61,6 +62,8 @@ def exclusion_words(stored: str) -> str:
 
 def _cron_words(line: str) -> str:
     fields = six_fields(parse_cron(line))
+    for index, size in enumerate((60, 60, 24)):
+        fields[index] = _without_uneven_step(index, fields[index], size)
     days = "the last day"
     if QUARTZ_DAY.search(fields[DAY_OF_MONTH]):
         values = sorted(field_values(DAY_OF_MONTH, fields[DAY_OF_MONTH]), key=lambda value: str(value).zfill(5))
@@ -71,6 +74,14 @@ def _cron_words(line: str) -> str:
         return f"at {line}"
     words = re.sub(r"\b([0-9]+)th\b", lambda match: _nth(int(match[1])), words)  # cronsim writes "31th"
     return words[0].lower() + words[1:].replace("second second", "other second")
+
+
+def _without_uneven_step(index: int, field: str, size: int) -> str:
+    """List a field's few values if its step doesn't divide `size`: "every 59th second" would suggest equal gaps."""
+    step, values = _OPEN_STEP.fullmatch(field), field_values(index, field)
+    if step is None or size % int(step[1]) == 0 or len(values) > _MAX_LISTED:
+        return field
+    return ",".join(sorted(map(str, values), key=int))
 
 
 def _day_words(value: object) -> str:

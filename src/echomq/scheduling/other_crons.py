@@ -1,4 +1,4 @@
-"""Detects cron lines that mean something else in Celery, EventBridge, Quartz or Spring, and suggests what to write."""
+"""Detects cron lines that were written for another scheduler, such as Celery or Quartz, and suggests what to write."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import re
 from typing import Final
 
 from echomq.identity.errors import InvalidInputError
+from echomq.scheduling.time_zones import is_zone
 
 _log: Final = logging.getLogger("echomq")
 
@@ -27,6 +28,15 @@ def refuse_eventbridge(text: str) -> None:
         f"cron line {text!r:.200} looks like Amazon EventBridge syntax, which begins with the minute, "
         f"ends with the year and counts weekdays from Sunday: write {' '.join([*times, weekday])!r:.200}{years}"
     )
+
+
+def refuse_zone(text: str) -> None:
+    """Reject a line that ends with a time zone, as in GitLab."""
+    if len(words := text.split()) > 5 and is_zone(words[-1]):
+        raise InvalidInputError(
+            f"cron line {text!r:.200} ends with a time zone: "
+            f"write {' '.join(words[:-1])!r:.200}, and pass tz={words[-1]!r}"
+        )
 
 
 def _named_from_sunday(number: re.Match[str]) -> str:

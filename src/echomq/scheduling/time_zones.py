@@ -50,6 +50,10 @@ def zone(name: str) -> tzinfo:
     return found
 
 
+def is_zone(name: str) -> bool:
+    return _zone(name) is not None
+
+
 def zone_name(tz: object) -> str:
     """Validate a `tz=` option, which is an IANA name or a zone object that has one, and return the name."""
     name = tz

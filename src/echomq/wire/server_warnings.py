@@ -22,6 +22,8 @@ QUESTIONS: Final[tuple[tuple[Arg, ...], ...]] = (
     # Test the user's permissions with a hash that no script has. The reply NOSCRIPT means that the user may run scripts
     # on our keys, and NOPERM means that they may not.
     ("EVALSHA", "0" * 40, 1, "emq:{preflight}:none"),
+    # Scripts read the clock with this command, which the usual ACL categories don't grant.
+    ("TIME",),
 )
 
 WITHOUT_CONFIG: Final = (
@@ -49,7 +51,7 @@ def should_ask(target: Target) -> bool:
 def warn(target: Target, role: Reply, answers: list[Reply | ServerError]) -> None:
     """Log the problems found in the `answers` to `QUESTIONS`."""
     _checked.add((target.address, target.user))
-    memory, persistence, config, probe = answers
+    memory, persistence, config, *probes = answers
     if role is not None and role != b"master":
         _log.warning("%s is a replica and will refuse writes: connect to its primary", target.address)
     if risks := risks_of_loss(parse_info(memory) | parse_info(persistence), config if isinstance(config, dict) else {}):
@@ -61,8 +63,8 @@ def warn(target: Target, role: Reply, answers: list[Reply | ServerError]) -> Non
             advice += f"; {INSTEAD_OF_APPENDONLY}" if "appendonly yes" in risks else ""
             advice += f"; to silence this, call logging.getLogger({_durability_log.name!r}).setLevel('ERROR')"
         _durability_log.warning("%s: %s: %s", target.address, "; ".join(risks.values()), advice)
-    if isinstance(probe, ServerError) and refusal_of(probe) in DENIED:
-        _log.warning("%s: %s%s", target.address, probe.reply, acl_advice(target))
+    if denied := [probe for probe in probes if isinstance(probe, ServerError) and refusal_of(probe) in DENIED]:
+        _log.warning("%s: %s%s", target.address, denied[0].reply, acl_advice(target))
 
 
 def risks_of_loss(info: dict[str, str], config: dict[Reply, Reply]) -> dict[str, str]:

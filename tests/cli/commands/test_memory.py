@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import Any
 
@@ -56,6 +57,9 @@ def test_memory_shows_each_kind_on_a_full_server_with_the_documented_permissions
     assert 0 < sum(found["a"]) < 0.1
     assert lines[0].lower().split() == ["queue", "waiting", "jobs", "dead", "jobs", "results", "total"]
     assert lines[3] == "Estimated from all keys of these queues."
+    total = re.fullmatch(r"These queues hold (.+) kB in all, not counting their lanes and dedup.*", lines[-1])
+    assert total
+    assert float(total[1]) * 1_000 == pytest.approx(10 * SIZE, rel=0.25)
     assert "echomq memory shows whether results" in health
 
 
@@ -101,3 +105,9 @@ def test_memory_covers_every_primary_and_slot_of_a_cluster(
     found = sizes(run_cli("memory", "--url", cluster.url, "--json"))
     assert found[small] == pytest.approx([3, 2, 5], rel=0.25)
     assert [found[queue][2] for queue in large] == pytest.approx([325, 325], rel=0.25)
+
+
+def test_error_for_a_very_long_unknown_queue_is_short(run_cli: Any, server: Server) -> None:
+    error = run_cli("memory", "x" * 100_000, "--url", server.url).err
+    assert error.startswith("echomq: there is no queue 'xxx")
+    assert len(error) < 1_000

@@ -136,8 +136,8 @@ class Client:
         if queue in queues or queue in self._remote_queues():
             return
         warnings.warn(
-            f"no job of this app is in queue {queue!r}, so none of its workers serves it: declare it with "
-            f"EchoMQ(queues=[{queue!r}]), or use one of {nearest(queue, queues)}",
+            f"no job of this app is in queue {queue!r:.200}, so none of its workers serves it: declare it with "
+            f"EchoMQ(queues=[{queue!r:.200}]), or use one of {nearest(queue, queues)}",
             UndeclaredQueueWarning,
             stacklevel=3 + above,
         )

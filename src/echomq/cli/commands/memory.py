@@ -55,5 +55,8 @@ def memory(
     for address, (used, limit) in servers.items():
         of_limit = f" of {format_bytes(limit)} ({used / limit:.0%})" if limit else ", and has no maxmemory limit"
         output.line(f"{address or 'The server'} uses {format_bytes(used)}{of_limit}.")
+    if found.queues:
+        total = format_bytes(sum(map(sum, found.queues.values())))
+        output.line(f"These queues hold {total} in all, not counting their lanes and deduplication keys.")
     for warning in warnings:
         output.warn(warning)

@@ -218,7 +218,7 @@ def _find_schedule(conn: Connector, queue: str, name: str) -> ListedSchedule:
         if page.recurrences:
             return ListedSchedule(queue, kind, page.recurrences[0], page.now_ms)
     names = [schedule.view.name for schedule in _earliest_schedules(conn, [queue], 1_000)[1]]
-    raise InvalidInputError(f"queue {queue!r} has no schedule {name!r}; nearest: {nearest(name, names)}")
+    raise InvalidInputError(f"queue {queue!r} has no schedule {name!r:.200}; nearest: {nearest(name, names)}")
 
 
 def _run_now(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], str]:
