@@ -21,11 +21,10 @@ END = "<!-- `make bench` wrote what precedes -->\n"
 MANUAL_ROWS = (*DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, "start", "due", "spread", "memory", *RUNNING_COSTS)
 """The rows of docs/performance.md. The other rows go into bench/README.md."""
 HEADLINES = {
-    "far": "Empty async job, 1 ms from the server",
-    "far-wait": "Async job that waits 5 ms, 1 ms from the server",
-    "far-auto": "The same with `--concurrency auto`",
     "plain": "Empty plain function, on loopback",
     "django": "Empty Django task, on loopback",
+    "far-wait": "Async job that waits 5 ms, 1 ms from the server",
+    "far-auto": "The same with `--concurrency auto`, once it has grown",
 }
 """The rows of README.md, with their titles there."""
 
