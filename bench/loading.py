@@ -19,7 +19,7 @@ from _server import Client
 
 from echomq import EchoMQ
 
-FORMATS = {"a dump, as in 0.5": "yes", "commands": "no"}
+FORMATS = {"a dump": "yes", "commands": "no"}
 """Each format's value of `aof-use-rdb-preamble`."""
 
 

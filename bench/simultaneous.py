@@ -3,7 +3,8 @@
     python bench/simultaneous.py OTHER_CHECKOUT [SCHEDULES] [PART OF A ROW'S NAME]
 
 Each schedule's job notes its start and does nothing else. The exit code is 1 if a schedule does not get exactly one
-job, or if this tree misses a target for the server's time. APScheduler is installed below build/bench.
+job, or if this tree misses a target for the server's time. The targets are for release 0.5 (commit 8265a388) as the
+other checkout. APScheduler is installed below build/bench.
 """
 
 from __future__ import annotations
