@@ -79,3 +79,11 @@ def test_cron_command_prints_the_ambiguity_warning() -> None:
 def test_line_that_ends_with_a_time_zone_is_refused_with_the_advice_to_pass_tz(line: str, zone: str) -> None:
     with pytest.raises(InvalidInputError, match=re.escape(f"time zone: write {line!r}, and pass tz={zone!r}")):
         Cron(f"{line} {zone}")
+
+
+@pytest.mark.parametrize("word", ["__init__/x", "a/" * 3_000 + "a"], ids=["module", "deep"])
+def test_word_that_zoneinfo_cannot_import_is_refused_as_a_weekday_and_as_a_zone(word: str) -> None:
+    with pytest.raises(InvalidInputError, match="as its weekday"):
+        Cron(f"0 0 * * * {word}")
+    with pytest.raises(InvalidInputError, match="zone"):
+        Cron("0 0 * * *", tz=word)
