@@ -34,7 +34,7 @@ def test_invalid_signal_value_can_be_corrected_and_values_are_not_logged(mq, cap
     assert "Sent the signal to the job" in wrong.press("Send the signal", json=[VALUE]).text
     again = wrong.press("Send the signal", json=[VALUE])
     assert (again.status, "has already received that signal" in again.text) == (400, True)
-    assert ("did signal" in caplog.text, "<i>4111" in caplog.text) == (True, False)
+    assert ("ran the action signal" in caplog.text, "<i>4111" in caplog.text) == (True, False)
     assert result_of(mq, job) == PAYMENT
 
 
