@@ -122,6 +122,32 @@ async def test_calls_sent_to_a_frozen_server_are_not_resent_after_its_restart(
     assert set(counted(server, queue, [f"n{i}" for i in range(50)]).values()) == {0}
 
 
+@pytest.mark.parametrize("is_async", [False, True], ids=["blocking", "async"])
+async def test_writes_that_wait_for_a_scripts_first_call_fail_with_it_instead_of_overtaking_it(
+    start_server: StartServer, queue: str, is_async: bool
+) -> None:
+    server, other = start_server(), f"{queue}-other"
+    # The first call blocks, so the server neither runs nor answers the script's first call on this connection.
+    calls = [park(other), count(queue, "first"), count(queue, "second"), count(other, "unrelated")]
+
+    def run_blocking() -> list[Any]:
+        with connect(server.url, call_timeout=NEVER_S) as conn:
+            return conn.run_many(calls)
+
+    async def run_async() -> list[Any]:
+        async with aconnect(server.url, call_timeout=NEVER_S) as conn:
+            return await conn.run_many(calls)
+
+    running = asyncio.ensure_future(run_async() if is_async else asyncio.to_thread(run_blocking))
+    with server.client() as client:
+        await until(lambda: b"blocked_clients:1" in client.execute("INFO", "clients"))
+        client.execute("CLIENT", "KILL", "TYPE", "normal")
+    _, first, second, unrelated = await running
+    assert [isinstance(each, DisconnectedError) and each.sent for each in (first, second)] == [True, True]
+    assert unrelated == 1
+    assert counted(server, queue, ["first", "second"]) == {"first": 0, "second": 0}
+
+
 # Reconnecting
 
 

@@ -63,6 +63,8 @@ class AsyncConnection(asyncio.Protocol):
         self.target = target
         self.pipeline: Pipeline[asyncio.Future[Any]] = Pipeline()
         self.unsent: deque[AsyncCall] = deque()
+        self.unanswered: list[AsyncCall] = []
+        """The calls that were sent but had no reply when the connection ended."""
         self._handshake_done = False
         self._last_activity_at = 0.0
         self._unwritten = 0
@@ -286,7 +288,8 @@ class AsyncConnection(asyncio.Protocol):
         if self.ended:
             return
         self.ended = reason
-        for entry in (*self.pipeline.held(), *self.pipeline.sent):
+        self.unanswered = [*self.pipeline.held(), *self.pipeline.sent]
+        for entry in self.unanswered:
             future = entry.waiter
             if future is None or future.done():
                 continue

@@ -41,7 +41,7 @@ from echomq.wire.connectors.async_connection import AsyncCall, AsyncConnection, 
 from echomq.wire.connectors.blocking_connection import ask_once
 from echomq.wire.handshake import PERMANENT_ERRORS, ClusterFoundError, handshake
 from echomq.wire.outage import Outage, Reachability
-from echomq.wire.pipeline import PendingCall, refusal
+from echomq.wire.pipeline import PendingCall, lost, refusal
 from echomq.wire.resp import pack, raw
 from echomq.wire.server_choice import FixedSource, Source, may_block, prepared
 from echomq.wire.subscriptions import ChannelMap, MessageBuffer
@@ -498,6 +498,8 @@ class Reconnector:
         if self._pause is not None:
             self._pause.cancel()
             self._pause = None
+        for entry in connection.pipeline.lost_with(connection.unanswered, self._unsent):
+            fail(entry, lost(entry.call, connection.target.address, connection.ended))
         self._unsent.extendleft(reversed(connection.unsent))
         for entry in self._unsent:
             self._wait_for_connection(entry)

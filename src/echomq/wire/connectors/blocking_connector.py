@@ -519,6 +519,8 @@ class Connector:
         never_ran, address = connection.unsent(), connection.target.address
         if repeat_reads:
             never_ran.update(entry for entry in entries if only_reads(entry.call))
+        unanswered = [entry for entry in _pending(entries) if entry not in never_ran]
+        never_ran.difference_update(connection.pipeline.lost_with(unanswered, never_ran))
         _fail_each({entry: lost(entry.call, address, reason) for entry in _pending(entries) if entry not in never_ran})
         return {entry: lost(entry.call, address, reason, sent=False) for entry in _pending(entries)}
 
