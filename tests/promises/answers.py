@@ -33,6 +33,7 @@ PROMISED = {
     "3d8a50fa": HERE / "answers-3d8a50fa.txt",
     "8265a388": HERE / "answers-8265a388.txt",
     "12e7b0d2": HERE / "answers-12e7b0d2.txt",
+    "d13819b9": HERE / "answers-d13819b9.txt",
 }
 """The files of answers, by the folder in `stored/` that they are about."""
 PROMPT = "$ "
