@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import signal
+from contextlib import closing
 from datetime import timedelta
 
 import pytest
@@ -13,7 +15,8 @@ from echomq.errors import ResultTimeoutError
 from echomq.events import Event
 from echomq.protocol.keys import keys
 from support.consumer_scene import until
-from support.servers import Server
+from support.servers import Server, wait_until
+from support.subprocesses import NOTING, Process
 
 SOON = timedelta(seconds=40)
 HOUR_MS = 3_600_000
@@ -191,3 +194,20 @@ async def test_events_with_zero_timeout_polls_once(mq: EchoMQ, queue: str) -> No
     for timeout in (timedelta(0), timedelta(milliseconds=1)):
         assert names_of([event async for event in job.events(timeout)]) == ["completed"]
         assert await job.result(timeout) == 1
+
+
+@pytest.mark.slow
+def test_ctrl_c_in_a_blocking_loop_raises_keyboard_interrupt(queue, server, tmp_path) -> None:
+    program = f"""{NOTING}
+import signal
+signal.signal(signal.SIGINT, signal.default_int_handler)  # a test run in the background ignores SIGINT
+try:
+    list(mq.remote("never").enqueue().events())
+except BaseException as error:
+    print(type(error).__name__, flush=True)
+"""
+    with closing(Process(tmp_path, program, server, queue, command=("tasks.py",))) as process:
+        wait_until(lambda: listeners(server, queue))
+        process.signal(signal.SIGINT)
+        process.expect("KeyboardInterrupt")
+        assert (process.wait(), "Traceback" in process.log) == (0, False)
