@@ -327,6 +327,29 @@ def test_child_processes_know_the_same_tasks_and_have_the_script_prefix(mq: Echo
 
 
 @pytest.mark.slow
+def test_task_finished_reports_time_limit_exceeded_as_timeout_error(mq: EchoMQ, tmp_path: Path) -> None:
+    (tmp_path / "reports.py").write_text("""
+from django_tasks.signals import task_finished
+from echomq import TimeLimitExceeded
+from shop.framework import task
+
+def finished(task_result, **_):
+    print(task_result.errors[0].exception_class_path)
+
+task_finished.connect(finished)
+
+@task(process=True, cleanup=600, timeout_error=TimeLimitExceeded)
+def report():
+    raise TimeLimitExceeded("too slow")
+""")
+    job = mq.remote("reports.report").enqueue()
+    settings = f"import sys; sys.path.append({str(tmp_path)!r})"
+    done = manage("echomq_worker", "--burst", "--import=reports", MORE_SETTINGS=settings)
+    assert done.stdout.splitlines() == ["builtins.TimeoutError"], done.stderr
+    assert job.info().error.startswith("TimeoutError: too slow")
+
+
+@pytest.mark.slow
 def test_a_worker_starts_without_a_tasks_module_and_finds_tasks_and_their_callbacks(mq: EchoMQ, tmp_path: Path) -> None:
     (tmp_path / "news").mkdir()
     (tmp_path / "news" / "mail.py").write_text(

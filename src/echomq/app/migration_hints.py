@@ -52,11 +52,12 @@ _KEYWORDS: Final = {
     "autoretry_for": "write @mq.job(retry_on=...)",
     "default_retry_delay retry_backoff min_backoff": "write @mq.job(backoff=seconds)",
     "time_limit": (
-        "write @mq.job(timeout=seconds, process=True), which kills the function; with cleanup=seconds, it first gets "
-        "a TimeoutError"
+        "write @mq.job(timeout=seconds, process=True), which kills the function; with cleanup=seconds and "
+        "timeout_error=echomq.TimeLimitExceeded, it first gets that exception"
     ),
     "soft_time_limit job_timeout": (
-        "write @mq.job(timeout=seconds, process=True, cleanup=seconds), which raises TimeoutError in the function"
+        "write @mq.job(timeout=seconds, process=True, cleanup=seconds, timeout_error=echomq.TimeLimitExceeded), which "
+        "raises that exception in the function"
     ),
     "base": "there are no task classes: move the methods to a decorator below @mq.job, or to a middleware",
     "ignore_result store_results keep_result": "use result_ttl, in seconds; 0 keeps no result",

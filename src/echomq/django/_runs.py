@@ -79,7 +79,7 @@ class _Run:
         # Imported late, because a program that only sends jobs does not need the runtime.
         from echomq.runtime.error_text import class_path
 
-        error = ending_of(self._job) or error
+        error = ending_of(self._job) or self._job.internal_attempt_error(error)
         if self._job.will_retry(error):
             return False
         path, text = class_path(self._job.internal_timeout() or error), traceback_text(error, error.__traceback__)

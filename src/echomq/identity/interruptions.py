@@ -7,10 +7,12 @@ signal, see `app/worker/interrupter.py`.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
 from functools import wraps
 from threading import get_ident
-from typing import ParamSpec, TypeVar
+from types import GeneratorType
+from typing import Any, ParamSpec, TypeVar
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -18,13 +20,18 @@ T = TypeVar("T")
 thread: int | None = None
 """The thread that runs a function with `cleanup`, until that function ends or is interrupted."""
 _is_deferred = False
+_generator: GeneratorType[Any, Any, Any] | None = None
 _due_error: Callable[[], Exception | None]
+_prepare: Callable[[Exception], BaseException]
 
 
-def begin(due_error: Callable[[], Exception | None]) -> None:
-    """Let this thread be interrupted once, as soon as `due_error` returns an exception."""
-    global thread, _is_deferred, _due_error
-    _is_deferred, _due_error = False, due_error
+def begin(due_error: Callable[[], Exception | None], prepare: Callable[[Exception], BaseException]) -> None:
+    """Let this thread be interrupted once, as soon as `due_error` returns an error.
+
+    `prepare` is then called with that error, and returns the exception to raise. It is not interrupted itself.
+    """
+    global thread, _is_deferred, _due_error, _prepare
+    _is_deferred, _due_error, _prepare = False, due_error, prepare
     thread = get_ident()
     raise_if_due()
 
@@ -38,14 +45,37 @@ def end() -> bool:
 
 def is_allowed() -> bool:
     """Return whether the calling thread may be interrupted now."""
-    return thread == get_ident() and not _is_deferred
+    return thread == get_ident() and not _is_deferred and (_generator is None or _generator.gi_running)
 
 
 def raise_if_due() -> None:
     """Raise the exception that interrupts the calling thread, if there is one and it is not deferred."""
     if is_allowed() and (error := _due_error()) is not None:
         end()
-        raise error
+        raise _prepare(error)
+
+
+@contextmanager
+def only_inside(generator: GeneratorType[T, Any, Any]) -> Generator[Callable[[], T]]:
+    """Raise an interruption only inside `generator`, whose handlers would miss one that came between two items.
+
+    The block must fetch the items with the yielded function, which raises a deferred interruption at the generator's
+    `yield`.
+    """
+
+    def next_item() -> T:
+        if thread is not None and (error := _due_error()) is not None:
+            end()
+            return generator.throw(_prepare(error))
+        return next(generator)
+
+    global _generator
+    outer, _generator = _generator, generator
+    try:
+        yield next_item
+    finally:
+        _generator = outer
+        raise_if_due()
 
 
 class Deferral:

@@ -1,4 +1,4 @@
-"""With `cleanup`, a timeout or a cancel raises in the function, and the job stays active until that has ended."""
+"""With `cleanup`, a timeout or a cancel raises in the function, and the job stays active until its process ends."""
 
 import signal
 from importlib import import_module
@@ -9,62 +9,26 @@ from echomq import EchoMQ, InvalidInputError, flow, metrics
 from echomq.app.worker.interrupter import Interrupter
 from echomq.errors import JobDefinitionError
 from echomq.protocol.keys import keys
+from support.cleanup_jobs import TASKS, said_in, starting_workers
 from support.embedded import alive
 from support.servers import wait_until
-from support.subprocesses import NOTING, noted, starting
-
-TASKS = f"""{NOTING}
-import socket, subprocess
-from echomq import Cancelled, Depends, Discard, Middleware, current_job
-from echomq.app.worker.interrupter import Interrupter
-
-def say(text):
-    with (here / "said").open("a") as file:
-        file.write(text + "\\n")
-
-def wait_for(name):
-    while not (here / name).exists():
-        time.sleep(0.01)
-
-def ready():
-    (here / "ready").touch()
-
-def request_when_ready(self, *arguments, request=Interrupter.request):
-    wait_for("ready")  # so that a short timeout arrives where the test wants it, however busy the machine is
-    (here / "ready").unlink()
-    request(self, *arguments)
-
-Interrupter.request = request_when_ready
-cleans = dict(process=True, cleanup=600, max_attempts=1)
-times_out = cleans | dict(timeout=0.01)
-
-@mq.middleware
-class Says(Middleware):
-    def error(self, job, error):
-        say(f"hook {{type(error).__name__}} {{job.will_retry(error)}}")
-
-def hang():
-    ready()
-    time.sleep(600)
-"""
+from support.subprocesses import noted
 
 
 @pytest.fixture
 def start(tmp_path, server, queue):
-    with starting(tmp_path, TASKS, server, queue, signal.SIGINT) as start:
-        yield lambda more, *options: start("--pool=2", *options, tasks=TASKS + more)
-        (tmp_path / "go").touch()
+    with starting_workers(tmp_path, server, queue) as start:
+        yield start
 
 
 @pytest.fixture
 def said(tmp_path):
-    path = tmp_path / "said"
-    return lambda: path.read_text().splitlines() if path.exists() else []
+    return lambda: said_in(tmp_path)
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("with_and_without_preload")
-def test_timeout_raises_in_sleeps_sockets_and_subprocesses_and_the_process_is_kept(start, mq, said, tmp_path):
+def test_timeout_raises_in_sleeps_sockets_and_subprocesses_and_the_process_is_replaced(start, mq, said, tmp_path):
     more = """
 def resource():
     try:
@@ -119,7 +83,7 @@ def discards():
     assert said() == ["finally", "closed", "hook TimeoutError False"] * 4 + ["hook Discard False"]
     assert (catches.get(0), yields.get(0)) == ("not done after 10 ms", ["first", "last"])
     assert discards.info().error == "discarded: too slow"
-    assert len({pid for _, pid in noted(tmp_path / "ran")}) == 1
+    assert len({pid for _, pid in noted(tmp_path / "ran")}) == 4
 
 
 @pytest.mark.slow
@@ -186,6 +150,153 @@ def leave_subprocess():
     wait_until(lambda: not any(map(alive, noted(tmp_path / "subprocess")[0])))
 
 
+SLOW_SHUTDOWN = """
+@mq.on_shutdown
+def shut_down():
+    if os.environ.get("WAS_INTERRUPTED"):
+        say("shutting down")
+        wait_for("go")
+
+@mq.job(name="build", **options)
+def build(returns: bool):
+    # A program with a child of its own, as make is. Killing the program leaves that child running.
+    program = subprocess.Popen(["sh", "-c", "sleep 600 & echo $!; wait"], stdout=subprocess.PIPE)
+    note("ran", int(program.stdout.readline()))
+    try:
+        hang()
+    except (TimeLimitExceeded, Cancelled):
+        program.kill()
+        os.environ["WAS_INTERRUPTED"] = "1"
+        if not returns:
+            raise
+    return "partial"
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("with_and_without_preload")
+@pytest.mark.parametrize(("cause", "state"), [("timeout", "scheduled"), ("timeout", "completed"), ("cancel", "dead")])
+def test_job_stays_active_until_its_interrupted_process_has_ended_with_its_group(
+    start, mq, said, tmp_path, cause, state
+):
+    options = f"options = {'limited' if cause == 'timeout' else 'cleans'} | dict(max_attempts=2, backoff=3600)"
+    job = mq.remote("build").enqueue(state == "completed")
+    worker = start(options + SLOW_SHUTDOWN)
+    wait_until(lambda: noted(tmp_path / "ran"))
+    if cause == "cancel":
+        job.cancel()
+    wait_until(lambda: "shutting down" in said())
+    [(grandchild, process)] = noted(tmp_path / "ran")
+    assert (job.state(), alive(grandchild)) == ("active", True)
+    (tmp_path / "go").touch()
+    wait_until(lambda: job.state() == state)
+    assert not alive(process)
+    wait_until(lambda: not alive(grandchild))
+    assert "killed job process" not in worker.log
+
+
+@pytest.mark.slow
+def test_shutdown_hook_that_outlasts_the_cleanup_is_killed_and_the_result_stands(start, mq, tmp_path):
+    more = """
+from echomq.app.processes.cleanup import Cleanup
+# The function may take as long as a busy machine needs, and so leaves its hooks no time.
+Cleanup._end_function = lambda self, process, cause, _, end=Cleanup._end_function: end(self, process, cause, 1e99)
+options = limited | dict(cleanup=0.01)
+"""
+    job = mq.remote("build").enqueue(True)
+    worker = start(more + SLOW_SHUTDOWN)
+    assert job.get(40) == "partial"
+    worker.wait_for_log(f"cleanup time of job {job.id}")
+    wait_until(lambda: not any(map(alive, noted(tmp_path / "ran")[0])))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("signals", [1, 2])
+@pytest.mark.parametrize(("cause", "state"), [("timeout", "completed"), ("timeout", "dead"), ("cancel", "dead")])
+def test_outcome_stands_if_the_worker_stops_while_the_process_is_replaced(
+    start, mq, said, tmp_path, signals, cause, state
+):
+    more = f"""
+from echomq.app.processes import process_pool
+from echomq.runtime.consumer import shutdown
+process_pool.CANCEL_S = shutdown.CANCEL_S = 600
+options = {"limited" if cause == "timeout" else "cleans"}
+"""
+    job = mq.remote("build").enqueue(state == "completed")
+    worker = start(more + SLOW_SHUTDOWN, "--grace=0" if signals == 1 else "--grace=600")
+    wait_until(lambda: noted(tmp_path / "ran"))
+    if cause == "cancel":
+        job.cancel()
+    wait_until(lambda: "shutting down" in said())
+    for number in (signal.SIGTERM, signal.SIGINT)[:signals]:
+        worker.signal(number)
+    worker.wait()
+    assert job.state() == state
+    wait_until(lambda: not any(map(alive, noted(tmp_path / "ran")[0])))
+
+
+@pytest.mark.slow
+def test_process_is_kept_if_its_function_is_not_interrupted(start, mq):
+    jobs = [mq.remote("pid").enqueue() for _ in range(2)]
+    assert start('mq.job(name="pid", **cleans)(lambda: os.getpid())', "--burst", "--concurrency=1").wait() == 0
+    assert jobs[0].get(0) == jobs[1].get(0)
+
+
+@pytest.mark.slow
+def test_timeout_is_raised_although_c_code_has_replaced_the_signal_handler(start, mq):
+    more = """
+import ctypes, signal
+
+@mq.job(name="reads", **limited)
+def reads():
+    libc = ctypes.CDLL(None)
+    libc.signal(int(signal.SIGURG), libc.getpid)  # like Go's handler, this one restarts system calls
+    try:
+        subprocess.run(["sh", "-c", "touch ready; exec sleep 600"])
+    except TimeLimitExceeded:
+        return "caught"
+"""
+    start(more)
+    assert mq.remote("reads").enqueue().get(40) == "caught"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cause", ["timeout", "cancel"])
+def test_interruption_between_two_items_is_raised_inside_the_generator(start, mq, said, cause):
+    more = f"""
+from echomq.app.jobs.run_output import _RunOutput
+from echomq.identity import interruptions
+
+def keep_once_interrupted(self, item, keep=_RunOutput._keep):
+    if item == "first":
+        say("yielded"), ready()
+        while interruptions._due_error() is None:
+            time.sleep(0.01)
+    keep(self, item)
+
+_RunOutput._keep = keep_once_interrupted
+
+@mq.job(name="yields", **{"limited" if cause == "timeout" else "cleans"})
+def yields():
+    try:
+        yield "first"
+        yield "too late"
+    except (TimeLimitExceeded, Cancelled) as error:
+        say(type(error).__name__)
+        yield "last"
+"""
+    job = mq.remote("yields").enqueue()
+    worker = start(more, "--burst")
+    wait_until(said)
+    if cause == "cancel":
+        job.cancel()
+    assert worker.wait() == 0
+    if cause == "cancel":
+        assert (said()[1], job.state()) == ("Cancelled", "dead")
+    else:
+        assert (said()[1], job.get(0)) == ("TimeLimitExceeded", ["first", "last"])
+
+
 @pytest.mark.slow
 def test_flow_continues_only_after_a_child_that_catches_its_timeout(start, mq):
     more = """
@@ -209,29 +320,32 @@ def parent(): ...
 
 
 @pytest.mark.slow
-def test_steps_are_recorded_around_a_timeout_and_extend_is_refused_after_it(start, mq, said):
-    more = """
-@mq.job(name="resumes", **times_out | dict(max_attempts=2, backoff=0))
+@pytest.mark.parametrize("kind", ["TimeoutError", "TimeLimitExceeded", "SoftLimit"])
+def test_steps_are_recorded_around_a_timeout_and_extend_is_refused_after_it(start, mq, said, kind):
+    more = f"""
+@mq.job(name="resumes", timeout_error={kind}, **times_out | dict(max_attempts=2, backoff=0))
 def resumes():
     job = current_job()
     if job.attempt == 2:
         job.step("first", say, "first again"), job.step("undo", say, "undo again")
-        return ready()
+        return job.cursor("rows", 0).value
     job.step("first", say, "first")
+    job.cursor("rows", 0).save(7)
     try:
         job.step("hangs", hang)
-    except TimeoutError:
+    except {kind}:
         job.step("undo", say, "undo")
         job.extend(60)
 """
     job = mq.remote("resumes").enqueue()
-    start(more + "Interrupter.request = lambda self, n, e: n == 1 and request_when_ready(self, n, e)\n")
-    job.get(40)
-    assert said() == ["first", "undo", "hook TimeoutError True"]
+    start(more)
+    assert job.get(40) == 7
+    assert said() == ["first", "undo", f"hook {kind.replace('TimeLimitExceeded', 'TimeoutError')} True"]
 
 
 @pytest.mark.slow
-def test_timeout_in_a_call_of_echomq_is_raised_once_that_call_has_finished(start, mq, said, queue):
+@pytest.mark.parametrize("kind", ["TimeoutError", "TimeLimitExceeded"])
+def test_timeout_in_a_call_of_echomq_is_raised_once_that_call_has_finished(start, mq, said, queue, kind):
     more = """
 from echomq.wire.connectors.blocking_connection import BlockingConnection
 from echomq.identity import interruptions
@@ -255,7 +369,7 @@ other = mq.remote("other", queue=os.environ["QUEUE"] + "-other")
 def time_out_at_next_call():
     os.environ["TIME_OUT_NOW"] = "1"
 
-@mq.job(name="calls", **times_out)
+@mq.job(name="calls", timeout_error=Kind, **times_out)
 def calls(way: str):
     job = current_job()
     job.step("load", int)
@@ -270,13 +384,13 @@ def calls(way: str):
         else:
             job.progress(0.5)
         say("swallowed")
-    except TimeoutError as error:
+    except Kind as error:
         say(f"{error} {mq.connection().execute('ECHO', way).decode()}")
         raise
 """
     ways = ("step", "send", "many", "progress")
     jobs = [mq.remote("calls").enqueue(way) for way in ways]
-    assert start(more, "--burst", "--concurrency=1").wait() == 0
+    assert start(f"Kind = {kind}{more}", "--burst", "--concurrency=1").wait() == 0
     assert said()[::2] == [f"not done after 10 ms {way}" for way in ways]
     assert "m:step:record" in mq.run(metrics.row(queue, jobs[0].id))
     assert (mq.queue(f"{queue}-other").info().pending, jobs[3].progress()) == (3, 0.5)
@@ -337,34 +451,6 @@ def slow():
     worker.signal(signal.SIGTERM)
     assert worker.wait() == 0
     assert (job.state(), job.info().failures, alive(noted(tmp_path / "ran")[0][1])) == ("pending", 0, False)
-
-
-def test_interrupted_query_of_psycopg_leaves_an_error_hook_a_working_django_connection(start, mq, postgres, tmp_path):
-    more = f"""
-import django
-from django.conf import settings
-settings.configure(DATABASES={{"default": {postgres.django | {"CONN_MAX_AGE": None}!r}}})
-django.setup()
-from django.db import connection
-
-@mq.job(name="query", **times_out)
-def query():
-    with connection.cursor() as cursor:
-        cursor.execute("select pg_sleep(600)")
-
-@mq.middleware
-class Records(Middleware):
-    def error(self, job, error):
-        with connection.cursor() as cursor:
-            cursor.execute("create table failures as select 7")
-"""
-    query = mq.remote("query").enqueue()
-    worker = start(more, "--burst", "--concurrency=1", "--pool=1")
-    wait_until(lambda: postgres.sql("select 1 from pg_stat_activity where wait_event = 'PgSleep'"), what="the query")
-    (tmp_path / "ready").touch()
-    assert worker.wait() == 0
-    assert "TimeoutError: not done after 10 ms" in query.info().error
-    assert postgres.sql("select * from failures") == [(7,)]
 
 
 @pytest.mark.slow

@@ -7,12 +7,13 @@ import os
 import threading
 import weakref
 from collections.abc import Coroutine
-from concurrent.futures import CancelledError
+from concurrent.futures import CancelledError, Future
 from typing import Any, Final, TypeVar
 
 from echomq._system import system
 from echomq.identity.errors import EchoMQError
 from echomq.identity.forks import notice_fork, on_fork
+from echomq.identity.interruptions import uninterrupted
 from echomq.protocol.errors import DisconnectedError
 from echomq.wire import fork
 
@@ -85,11 +86,7 @@ class LoopThread:
             raise EchoMQError(
                 "this blocking call would deadlock the event loop that it runs on: await its async version instead"
             )
-        try:
-            future = asyncio.run_coroutine_threadsafe(work, self._loop())
-        except RuntimeError:
-            work.close()
-            raise _closed() from None
+        future = self._submit(work)
         try:
             return system.result_of(future)
         except CancelledError:
@@ -97,6 +94,14 @@ class LoopThread:
         except BaseException:
             future.cancel()
             raise
+
+    @uninterrupted
+    def _submit(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+        try:
+            return asyncio.run_coroutine_threadsafe(work, self._loop())
+        except RuntimeError:
+            work.close()
+            raise _closed() from None
 
     @property
     def is_current_thread(self) -> bool:

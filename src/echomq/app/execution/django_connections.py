@@ -3,7 +3,7 @@
 A worker treats a job as Django treats a request. In a test's drain, jobs borrow the test's connections, or else close
 their own, because an open connection prevents the test database from being dropped.
 
-For caches and the script prefix, see `django_scope.py`.
+For caches and the script prefix, see `django_scope.py`. For the query of an interrupted job, see `django_queries.py`.
 """
 
 from __future__ import annotations
@@ -133,6 +133,11 @@ def close_before_fork() -> None:
         if database["OPTIONS"].get("pool") and hasattr(connections[alias], "close_pool"):
             connections[alias].close_pool()
     import_module("django.core.cache").caches.close_all()
+
+
+def initialized_connections() -> Sequence[Any]:
+    """Return the connections that this thread has used. The result is empty if Django is not set up."""
+    return _connections().all(initialized_only=True) if is_set_up() else ()
 
 
 def callers_connections() -> Sequence[Any]:

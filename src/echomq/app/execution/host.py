@@ -12,6 +12,7 @@ from echomq.app.execution.declining import Declining
 from echomq.app.execution.lapsed_jobs import Isolation
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.side_threads import SideThreads
+from echomq.app.jobs.decorator_options import JobOptions
 from echomq.app.jobs.middleware import Layer
 from echomq.app.processes.process_pool import ProcessPool
 from echomq.runtime.cancellation import CancelToken
@@ -45,7 +46,7 @@ class Host:
     batches: Batches = field(default_factory=Batches)
     pool: ProcessPool | None = None
     """The pool of job processes. If None, every job runs in this process."""
-    interruptible: Callable[[Callable[..., Any], CancelToken], Callable[..., Any]] | None = None
+    interruptible: Callable[[Callable[..., Any], CancelToken, JobOptions], Callable[..., Any]] | None = None
     """In a job process, wraps the function of a job with `cleanup`, so that a timeout or a cancel raises in it."""
 
     # Settings that decide whether a claimed job may start

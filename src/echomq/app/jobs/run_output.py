@@ -17,8 +17,8 @@ from echomq.app.payload.losses import loss_warnings_of
 from echomq.app.payload.memo_values import MemoValue
 from echomq.app.payload.return_values import NOT_KEPT, return_annotation
 from echomq.app.payload.user_codecs import Codecs
+from echomq.identity import interruptions
 from echomq.identity.errors import EchoMQError, InvalidInputError
-from echomq.identity.interruptions import uninterrupted
 
 _ITEMS_PER_TURN: Final = 16
 """Yield to the event loop after this many items, so that a generator that never awaits doesn't block it."""
@@ -78,7 +78,7 @@ class _RunOutput(Output):
         self._bytes = 0
         self._writer = OutputWriter(job)
 
-    @uninterrupted
+    @interruptions.uninterrupted
     def add(self, item: object) -> None:
         self._keep(item)
         self._writer.wake_from_thread()
@@ -94,7 +94,8 @@ class _RunOutput(Output):
 
     def _keep(self, item: object) -> None:
         """Store a copy of an item as it will appear in the result, since the generator may mutate the original."""
-        self._job.raise_if_cancelled()
+        if interruptions.thread is None:  # otherwise a cancel is raised inside the generator, where it can be handled
+            self._job.raise_if_cancelled()
         data, copy = self._stored(item)
         self._bytes += len(data)
         if self._bytes > self._mq.max_payload:

@@ -195,10 +195,14 @@ class JobProcess:
                 self.kill("its job did not stop when it was cancelled")
         return outcome
 
+    def ask_to_exit(self) -> None:
+        """Tell an idle process to run its shutdown hooks and `atexit` functions, and to exit."""
+        self._send("end")
+
     async def end(self, limit_s: float) -> None:
-        """Let an idle process run its shutdown hooks and `atexit` functions. Kill it after `limit_s` seconds."""
+        """Ask an idle process to exit, and kill it after `limit_s` seconds."""
         try:
-            self._send("end")
+            self.ask_to_exit()
             await asyncio.wait((self.exited,), timeout=limit_s)
             self.kill(f"its shutdown hooks and atexit functions did not finish within {limit_s:g} s")
         finally:

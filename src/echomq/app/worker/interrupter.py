@@ -8,16 +8,22 @@ from __future__ import annotations
 import signal
 import threading
 import time
+from _thread import interrupt_main
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from echomq._system import system
-from echomq.app.execution import django_connections
+from echomq.app.execution import django_connections, django_queries
+from echomq.app.jobs.decorator_options import JobOptions
 from echomq.app.jobs.retry_snooze_discard import Cancelled
+from echomq.app.jobs.timeout_error import attempt_error
 from echomq.identity import interruptions
 from echomq.runtime.cancellation import HANDED_BACK, CancelToken
+from echomq.runtime.consumer import shutdown
 
 _FIRST_REPEAT_S: Final = 0.25
+_QUERY_CANCEL_S: Final = 2.0
 _TIME_IS_OVER: Final = "its time is over"
 
 
@@ -46,11 +52,15 @@ class Interrupter:
         # only when a wait has passed undisturbed.
         pause_s = _FIRST_REPEAT_S
         while system.INTERRUPT and (thread := interruptions.thread) is not None and self._due_error() is not None:
+            # C code such as Go's runtime may have replaced the signal's handler with one that restarts system calls.
+            # So schedule Python's handler directly, and make the signal end a system call under any handler.
+            interrupt_main(system.INTERRUPT)
+            signal.siginterrupt(system.INTERRUPT, True)
             signal.pthread_kill(thread, system.INTERRUPT)
             time.sleep(pause_s)
             pause_s *= 2
 
-    def around(self, function: Callable[..., Any], token: CancelToken) -> Callable[..., Any]:
+    def around(self, function: Callable[..., Any], token: CancelToken, options: JobOptions) -> Callable[..., Any]:
         """Return a function that calls `function` and lets it be interrupted."""
         on_grant = token.on_grant
 
@@ -67,21 +77,43 @@ class Interrupter:
             signal.signal(system.INTERRUPT, _on_signal)
             token.on_grant = extend
             try:
-                interruptions.begin(self._due_error)
-                value = function(*args, **kwargs)
-            except Cancelled as error:
-                if error.reason == _TIME_IS_OVER and (timeout := self._due_error()) is not None:
-                    raise timeout from None  # a refused `extend()` must not cost the job its retries
-                raise
-            finally:
-                if was_interrupted := interruptions.end():
-                    django_connections.close_all()  # an interrupted query leaves its connection unusable
-            # An `except Exception` in the function must not complete a job that its worker is handing back.
-            if was_interrupted and isinstance(cancel := self._due_error(), Cancelled) and cancel.reason in HANDED_BACK:
-                raise cancel
-            return value
+                return self._call(partial(function, *args, **kwargs), options)
+            except BaseException as raised:
+                if (error := attempt_error(raised, options.timeout_error, str(self._due_error() or ""))) is raised:
+                    raise
+                raise error from error.__cause__
 
         return call
+
+    def _call(self, function: Callable[[], object], options: JobOptions) -> object:
+        try:
+            interruptions.begin(self._due_error, partial(_prepare, options))
+            value = function()
+        except Cancelled as error:
+            if error.reason == _TIME_IS_OVER and (timeout := self._due_error()) is not None:
+                raise _prepare(options, timeout) from None  # a refused `extend()` must not cost the job its retries
+            raise
+        finally:
+            if was_interrupted := interruptions.end():
+                django_connections.close_all()  # a query that was not cancelled leaves its connection unusable
+        # An `except Exception` in the function must not complete a job that its worker is handing back.
+        if was_interrupted and (cancel := self._due_error()) is not None and _hands_back(cancel):
+            raise cancel
+        return value
+
+
+def _prepare(options: JobOptions, requested: Exception) -> BaseException:
+    """Cancel the function's running queries, and return the exception to raise in it."""
+    cleanup_s = shutdown.CANCEL_S if _hands_back(requested) else (options.cleanup_ms or 0) / 1_000
+    # If the database doesn't answer, the function must still have most of its time.
+    django_queries.cancel_running(min(cleanup_s / 3, _QUERY_CANCEL_S))
+    if isinstance(requested, TimeoutError) and options.timeout_error is not None:
+        return options.timeout_error(str(requested))
+    return requested
+
+
+def _hands_back(requested: Exception) -> bool:
+    return isinstance(requested, Cancelled) and requested.reason in HANDED_BACK
 
 
 def _on_signal(*_: object) -> None:

@@ -146,7 +146,7 @@ class Stopping:
         await self.at_once.wait()
         if self._host.pool is not None:
             # Kill the job processes before their jobs are handed back, so that no job overlaps with its next run.
-            self._host.pool.kill()
+            await self._host.pool.kill_and_wait()
         await asyncio.gather(*self._stop_consumers(0))
 
     def _stop_consumers(self, grace_ms: int) -> list[asyncio.Future[None]]:
