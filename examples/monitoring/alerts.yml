@@ -60,6 +60,16 @@ groups:
         annotations:
           summary: The server of the exporter {{ $labels.instance }} is at maxmemory, and takes no new job.
 
+      - alert: EchoMQWritesRefused
+        expr: max without (queue, problem) (echomq_problem{problem="writes_refused"})
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            The server of the exporter {{ $labels.instance }} refuses writes or lacks a replica, so sends fail.
+            `echomq health` gives the cause.
+
       # The gauge exists only if the server has a `maxmemory`.
       - alert: EchoMQMemoryHigh
         expr: echomq_memory_used_ratio > 0.8
@@ -82,7 +92,7 @@ groups:
       # Every problem that has no alert of its own. Without a worker, leases stay lapsed too, which is no news.
       - alert: EchoMQQueueUnhealthy
         expr: |
-          echomq_problem{problem!~"server_full|no_worker|late"}
+          echomq_problem{problem!~"server_full|writes_refused|no_worker|late"}
             unless ignoring (problem) echomq_problem{problem="no_worker"}
         for: 2m
         labels:

@@ -74,6 +74,22 @@ tests:
             exp_annotations:
               summary: The server of the exporter unused is at maxmemory, and takes no new job.
 
+  - name: a server that refuses writes, and a replica that is back soon after a failover
+    interval: 1m
+    input_series:
+      - { series: 'echomq_problem{instance="disk", queue="a", problem="writes_refused"}', values: "1x5" }
+      - { series: 'echomq_problem{instance="disk", queue="b", problem="writes_refused"}', values: "1x5" }
+      - { series: 'echomq_problem{instance="failover", queue="a", problem="writes_refused"}', values: "_x4 1 1" }
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: EchoMQWritesRefused
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: disk }
+            exp_annotations:
+              summary: >-
+                The server of the exporter disk refuses writes or lacks a replica, so sends fail.
+                `echomq health` gives the cause.
+
   - name: memory that fills up, that stays below the limit, and that peaks briefly
     interval: 1m
     input_series:

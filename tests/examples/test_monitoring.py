@@ -19,6 +19,7 @@ import pytest
 
 from echomq import EchoMQ
 from echomq.app.inspect.health import QueueProblem
+from echomq.cli.commands import health
 from echomq.prometheus import Collector
 from echomq.runtime import Pump
 from support.apps import burst
@@ -51,6 +52,13 @@ def test_alerts_use_only_existing_metrics_and_grafana_shows_them_all() -> None:
         return set(re.findall(r"\b(echomq_\w+?)(?:_total|_sum|_count)?\b", (FOLDER / file).read_text()))
 
     assert named("alerts.yml") <= named("grafana.json") == {each.name for each in Collector(EchoMQ()).describe()}
+
+
+def test_every_failure_of_health_is_a_problem_that_the_alerts_are_tested_with() -> None:
+    table = (ROOT / "docs" / "operating.md").read_text().split("| Exit code |")[1].split("\n\n")[0]
+    rows = re.findall(r"^\| ([13-9]) \|.*\|(.*)\|$", table, re.MULTILINE)
+    assert {name.strip(" `"): int(code) for code, name in rows} == health._CODES
+    assert set(QueueProblem) - {QueueProblem.UNKNOWN_NAME, QueueProblem.NOT_LOADED} == set(health._CODES)
 
 
 @pytest.mark.extra

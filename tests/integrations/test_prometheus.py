@@ -20,7 +20,7 @@ from echomq.prometheus import Collector
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import history, workers
 from echomq.protocol.views import queue_view
-from echomq.wire import Connector
+from echomq.wire import Connector, replication
 from support.apps import burst
 from support.deployments.cluster import ClusterServers
 from support.frozen_clock import FrozenClock
@@ -331,3 +331,45 @@ def test_not_loaded_is_reported_until_a_workers_job_process_loads(server: Server
         (tmp_path / "weights").touch()
         wait_until(lambda: scrape()["completed_total", queue] == 1)
         assert problem not in scrape()
+
+
+def problems_in(found):
+    assert found["up",] == 1
+    return {key[1:] for key in found if key[0] == "problem"}
+
+
+@pytest.mark.parametrize("cause", ["the server's setting", "the app's replicas"])
+def test_refused_writes_are_reported_for_every_queue_and_blame_no_worker(start_server, monkeypatch, cause):
+    monkeypatch.setattr(replication, "_WAIT_S", 0.05)
+    server, by_server = start_server(), int(cause == "the server's setting")
+    with server.client() as client, EchoMQ(server.url) as mq, EchoMQ(server.url, replicas=1 - by_server) as watched:
+        mq.connection()
+        client.execute("CONFIG", "SET", "min-replicas-to-write", by_server)
+        assert problems_in(scraper(watched)()) == {("writes_refused",)}
+        client.execute("CONFIG", "SET", "min-replicas-to-write", 0)
+        mq.remote("work", queue="idle").after(hours=1).enqueue()
+        mq.remote("work", queue="waiting").enqueue()
+        assert problems_in(scraper(mq)()) == {("waiting", "no_worker")}
+        client.execute("CONFIG", "SET", "min-replicas-to-write", by_server)
+        assert problems_in(scraper(watched)()) == {("idle", "writes_refused"), ("waiting", "writes_refused")}
+
+        client.execute("ACL", "SETUSER", "reader", "on", ">pw", "~*", "&*", "+@all", "-@write")
+        with EchoMQ(f"unix://reader:pw@{server.socket_path}", replicas=1) as reader:
+            assert problems_in(scraper(reader)()) == {("waiting", "no_worker")}
+        client.execute("CONFIG", "RESETSTAT")
+        assert watched.queue("waiting").info().problems == ("no_worker",)
+        assert b"cmdstat_del" not in client.execute("INFO", "commandstats")
+
+
+def test_each_primary_of_a_cluster_gets_one_write_check(cluster):
+    refusing = cluster.primaries[0]
+    queues = [cluster.queue_on(node, prefix) for node in cluster.primaries for prefix in "ab"]
+    with EchoMQ(cluster.url, queues=queues) as mq:
+        mq.connection().run_many(workers.beat(queue, "worker", "{}") for queue in queues)
+        refusing.execute("CONFIG", "RESETSTAT")
+        refusing.execute("CONFIG", "SET", "min-replicas-to-write", 9)
+        try:
+            assert problems_in(scraper(mq)()) == {(queue, "writes_refused") for queue in queues[:2]}
+        finally:
+            refusing.execute("CONFIG", "SET", "min-replicas-to-write", 0)
+    assert "rejected_calls=1," in refusing.info("commandstats")["cmdstat_del"]

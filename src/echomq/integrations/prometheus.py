@@ -13,10 +13,12 @@ from echomq.app.inspect.health import QueueProblem, problems
 from echomq.app.inspect.overview import QueueOverview
 from echomq.app.inspect.queue_names import all_queues
 from echomq.app.inspect.queues import explained, overviews
+from echomq.app.inspect.refused_writes import refusals
 from echomq.app.inspect.server_memory import MemoryUse, any_is_full, memory_by_primary
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.integrations.extras import needs
 from echomq.protocol.call import Plan
+from echomq.protocol.cluster_nodes import queues_by_primary
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
 from echomq.protocol.verbs import history
@@ -96,6 +98,7 @@ class Collector(registry.Collector):
         try:
             with self._connector() as conn:
                 queues, found, names = conn.run(self._read())
+                found = _with_refused_writes(conn, [overview.queue for overview in queues], found)
                 memory: dict[str, MemoryUse] = {}
                 with suppress(EchoMQError):  # a cluster's primary may be down that has none of these queues
                     memory = conn.run(memory_by_primary())
@@ -115,15 +118,15 @@ class Collector(registry.Collector):
         return Connector(backend.connections.server.source(), options)
 
     def _read(self) -> Plan[tuple[list[QueueOverview], Problems, list[NameTotals]]]:
-        queues, refusals = yield from overviews((yield from all_queues(*self._mq.scope())))
-        if refusals and not queues:
-            raise EchoMQError(refusals[0][1])
-        for queue, reason in refusals:
+        queues, unreadable = yield from overviews((yield from all_queues(*self._mq.scope())))
+        if unreadable and not queues:
+            raise EchoMQError(unreadable[0][1])
+        for queue, reason in unreadable:
             if queue not in self._unreadable:
                 log.warning("could not read queue %s; omitting it from the metrics: %s", queue, reason)
-        self._unreadable = {queue for queue, _ in refusals}
+        self._unreadable = {queue for queue, _ in unreadable}
         found = dict((yield from together(map(_problems_of, queues))))
-        found |= {queue: (QueueProblem.UNREADABLE,) for queue, _ in refusals}
+        found |= {queue: (QueueProblem.UNREADABLE,) for queue, _ in unreadable}
         if not found and (yield from any_is_full()):
             found[""] = (QueueProblem.SERVER_FULL,)
         names = yield from together(or_refusal(_running_totals(overview.queue)) for overview in queues)
@@ -137,6 +140,20 @@ class Collector(registry.Collector):
                 for name_totals in queue_totals
             ],
         )
+
+
+def _with_refused_writes(conn: Connector, queues: Sequence[str], found: Problems) -> Problems:
+    """Try a write to one queue of each primary, and return the problems with `WRITES_REFUSED` where that fails.
+
+    Workers can do nothing on such a primary, so the problems that blame them are left out, as in `echomq health`.
+    """
+    groups = {group[0]: group for group in conn.run(queues_by_primary(queues))}
+    changed = dict(found)
+    for checked in refusals(conn, [[queue] for queue in groups]):
+        for queue in groups.get(checked, [checked]):
+            kept = [problem for problem in found.get(queue, ()) if problem is QueueProblem.SERVER_FULL]
+            changed[queue] = [QueueProblem.WRITES_REFUSED, *kept]
+    return changed
 
 
 def _problems_of(overview: QueueOverview) -> Plan[tuple[str, Sequence[QueueProblem]]]:

@@ -24,6 +24,7 @@ from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.periodic_loop import log, log_failed_beat
 from echomq.wire import Connector
 from echomq.wire.connector_options import DEFAULT
+from echomq.wire.connectors.async_connection import call_in_thread
 
 MARK_S: Final = 0.25
 """The time from a claim to the first check for jobs without a `:lock` key, and between such checks."""
@@ -38,6 +39,7 @@ It is short because, after an outage, other workers wait only briefly before the
 """
 
 _MIN_NODE_WAIT_S: Final = 0.25
+_STOP_S: Final = 1.0
 _IDLE_S: Final = 3_600.0
 
 
@@ -70,14 +72,14 @@ class LeaseKeeper:
             self._thread.start()
 
     async def stop(self) -> None:
-        """Stop the thread after its current call."""
+        """Stop the thread after its current call. Wait only briefly for that, since it may hang in a DNS lookup."""
         thread, self._thread = self._thread, None
         if thread is None:
             return
         with self._changed:
             self._stopping = True
             self._changed.notify()
-        await asyncio.get_running_loop().run_in_executor(None, thread.join)
+        await call_in_thread(asyncio.get_running_loop(), lambda: thread.join(_STOP_S))
 
     def add(self, active_jobs: ActiveJobs) -> None:
         with self._changed:

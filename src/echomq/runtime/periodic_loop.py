@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Final, Self, TypeVar
 
 from echomq.identity.errors import EchoMQError, InvalidInputError
+from echomq.identity.text import counted
 from echomq.protocol.backoff import Exponential, delay_ms
 from echomq.protocol.call import Call
 from echomq.protocol.keys import check_queue
@@ -112,6 +113,7 @@ class Loop(ABC):
                 pause_s = pause_after(self.name, error, failures, self._backoff) / 1_000
                 self.degraded.fire()
             else:
+                log_recovery(self.name, failures)
                 failures = 0
                 pause_s = self._pause_s()
                 self.beats.fire()
@@ -147,6 +149,12 @@ def log_failed_beat(name: str, error: Exception, failures: int, pause_ms: int) -
         pause_ms,
         error_line(error),
     )
+
+
+def log_recovery(name: str, failures: int) -> None:
+    """Log that a beat has succeeded, if the beats before it have failed."""
+    if failures:
+        log.info("%s: the server is available again, after %s", name, counted(failures, "failed beat"))
 
 
 def error_line(error: BaseException) -> str:

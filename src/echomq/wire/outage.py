@@ -10,6 +10,8 @@ from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.handshake import PERMANENT_ERRORS, NotReadyError, ReplicaError
 from echomq.wire.url import Target
 
+SILENCE_CAUSE: Final = "the server may be frozen, or the network may be down"
+
 _NEVER: Final = float("-inf")
 _FORGET_S: Final = 60.0
 """A failure this long after the previous one begins a new outage: the server may have been back in between."""
@@ -56,7 +58,7 @@ class Reachability(Outage):
     def __init__(self) -> None:
         super().__init__()
         self._has_answered = False
-        self._was_connected = False
+        self.was_connected = False
         self._timed_out_at = _NEVER
         self.had_primary = False
         """Whether a primary was ever reached. From then on a replica is refused."""
@@ -70,7 +72,7 @@ class Reachability(Outage):
 
     def record_connect(self, *, replica: bool) -> None:
         """Record a successful connect."""
-        self._has_answered = self._was_connected = True
+        self._has_answered = self.was_connected = True
         self.had_primary |= not replica
         self._failed_at = self._timed_out_at = _NEVER
 
@@ -99,7 +101,7 @@ class Reachability(Outage):
     def not_sent(self, text: str, cause: EchoMQError | None) -> EchoMQError:
         """Build the error for a call that got no connection. `cause` is why the last connect failed."""
         error: EchoMQError
-        if not self._was_connected or (isinstance(cause, ReplicaError) and not self.had_primary):
+        if not self.was_connected or (isinstance(cause, ReplicaError) and not self.had_primary):
             error = ConnectError(text)
         else:
             if lasted := self.lasted_s():

@@ -6,8 +6,11 @@ jobs that other connections send to the new one.
 
 from __future__ import annotations
 
+import logging
 from dataclasses import dataclass
 from typing import Final
+
+_log: Final = logging.getLogger("echomq")
 
 
 @dataclass(slots=True)
@@ -29,4 +32,5 @@ def primary_at(address: str, *, replica: bool) -> Primary:
     if known.demoted and not replica:
         _by_address[address] = Primary()
         known.replaced = True
+        _log.warning("%s now leads to a new primary", address)
     return _by_address[address]

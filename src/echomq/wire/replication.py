@@ -3,6 +3,9 @@
 A round trip with such calls ends with one `WAIT`. The server runs nothing else from the connection meanwhile, so later
 calls gather for the next round trip. If too few replicas answer, the replies stay held for the next `WAIT`.
 
+The calls that have gathered may need several round trips, as when each script's first call goes alone. They still share
+one `WAIT`, after the last of them. Otherwise a missing replica would let only a few calls leave in each second.
+
 `WAIT` covers the connection's last write and everything before it. A repeated call whose first attempt took effect
 writes nothing, so a small dummy write is sent before the `WAIT`.
 
@@ -27,6 +30,7 @@ from echomq.protocol.errors import DENIED, UNKNOWN, ReplicationError
 from echomq.protocol.keys import replicated_beside
 from echomq.protocol.replies import Claims, claims_of
 from echomq.protocol.scripts import Script
+from echomq.wire.call_kinds import WRITE_CHECK
 from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.handshake import Handshake, SendCommands
 from echomq.wire.outage import Outage
@@ -137,6 +141,10 @@ class ReplicatedPipeline(Pipeline[S]):
         self._write: PendingCall[S] | None = None
         self._wait: PendingCall[S] | None = None
         self._wait_began = 0.0
+        self._left_before_wait = 0
+        """How many unsent calls still go before the next `WAIT`. Newer ones don't, or it might never be sent."""
+        self._needs_write = False
+        """Whether the next `WAIT` is the first for any call, and so needs the dummy write."""
         self._failed_writes = 0
         self._overdue: Answer = None
         """The reply to a `WAIT` that too few replicas confirmed, kept until `take` has handled it."""
@@ -171,18 +179,24 @@ class ReplicatedPipeline(Pipeline[S]):
             return b""
         if self._overdue is not None:
             self._give_up(self._overdue)
-            if self.refused and not self._held:
+            if self.refused and not (self._held or self.to_resend):
                 # The calls have failed for lack of replicas, so mark this server as replaced, which makes the connector
                 # reconnect. The replicas may have switched to a new primary, and the address may lead to it by now.
+                # Calls that must be resent go first, or each new connection would get the same `NOSCRIPT` for them.
                 self.primary = Primary(replaced=True)
                 return b""
-        before = len(self.sent)
+        before, gathered = len(self.sent), len(unsent)
+        if not (before or self._left_before_wait):
+            self._left_before_wait = gathered
         data = super().take(unsent)
+        self._left_before_wait = max(0, min(self._left_before_wait, gathered) - (gathered - len(unsent)))
         new = [entry for entry in islice(self.sent, before, None) if _is_replicated(entry)]
-        if not (new or self._held):
+        self._needs_write |= bool(new)
+        if (self._left_before_wait and self.sent) or not (new or self._held):
             return data
         entry = next(reversed(self._held)) if self._held else new[-1]
-        if new or self._failed_writes:
+        if self._needs_write or self._failed_writes:
+            self._needs_write = False
             key = replicated_beside(entry.call.keys[0])
             self._write = self._append(raw("EVAL", _WRITE, 1, key), entry)
             data += self._write.packed
@@ -214,6 +228,7 @@ class ReplicatedPipeline(Pipeline[S]):
             elif _must_wait(entry, answer):
                 began = time.monotonic() if self._wait is None else self._wait_began
                 self._held[entry], self.full = (answer, began + self._limit_s(entry)), True
+                self._needs_write |= entry.call.verb == WRITE_CHECK
             else:
                 done.append((entry, answer))
         if self.broken:
@@ -221,7 +236,7 @@ class ReplicatedPipeline(Pipeline[S]):
         return done
 
     def _limit_s(self, entry: PendingCall[S]) -> float:
-        if _name(entry) in _REPEATED_BY_WORKERS:
+        if _name(entry) in _REPEATED_BY_WORKERS or entry.call.verb == WRITE_CHECK:
             return 0.0
         seconds = int(entry.call.args[0]) / 3_000 if _name(entry) in _CLAIMS else self._options.replica_wait_s
         return min(seconds, self._options.own_limit_s(entry.timeout))
@@ -277,8 +292,12 @@ class ReplicatedPipeline(Pipeline[S]):
             why = f"replicas={wanted} needs the commands EVAL and WAIT ({answer.text})"
         elif not self._state.seen:
             why = f"that server has no replicas: add {wanted}, or remove replicas={wanted}"
+        elif call.verb == WRITE_CHECK:
+            why = f"a replica is missing or behind (only {answer!s} of {counted(wanted, 'replica')} answered)"
         else:
             why = f"only {answer!s} of {counted(wanted, 'replica')} confirmed it, so a failover may lose it"
+        if call.verb == WRITE_CHECK:
+            return ReplicationError(f"writes to {self._address} are not confirmed, because {why}")
         job_id = call.subject if call.subject.startswith("JOB") else None
         return ReplicationError(f"{call.verb} {call.subject}: the call succeeded on {self._address}, but {why}", job_id)
 
@@ -294,7 +313,7 @@ def _is_replicated(entry: PendingCall[S]) -> bool:
 
 def _must_wait(entry: PendingCall[S], answer: Answer) -> bool:
     if _name(entry) not in _CLAIMS:
-        return _is_replicated(entry) and not isinstance(answer, ErrorReply)
+        return (_is_replicated(entry) or entry.call.verb == WRITE_CHECK) and not isinstance(answer, ErrorReply)
     claims = outcome(replace(entry.call, decode=claims_of), answer)
     return isinstance(claims, Claims) and bool(claims.jobs)
 

@@ -286,7 +286,7 @@ class PrimaryFinder:
                 return report
             for follower in tuple(self._followers):
                 self.follow(follower)
-        _log.info("the primary of %r is now %s:%d", self._name, *report.place)
+        _log.warning("the primary of %r is now %s:%d", self._name, *report.place)
         return report
 
     def follow(self, connection: Follower) -> None:

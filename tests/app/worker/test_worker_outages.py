@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager
 
@@ -15,7 +16,7 @@ from echomq.runtime import ConnectionFactory
 from echomq.runtime.wakes import bundle_waits, listener
 from support.consumer_scene import ConsumerScene, until
 from support.proxy import Proxy
-from support.servers import Server, free_port
+from support.servers import Server, free_port, wait_until
 
 StartServer = Callable[..., Server]
 
@@ -78,6 +79,7 @@ async def test_progress_and_log_calls_during_an_outage_do_not_fail_the_job(
 async def test_consumer_retry_delay_does_not_grow_during_an_outage(
     start_server: StartServer, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
+    caplog.set_level("INFO", "echomq")
     server = start_server()
     with ConsumerScene(server, queue) as scene:
         scene.dial = ConnectionFactory(f"{server.url}?connect_timeout=5", timeout=0.001)
@@ -88,6 +90,47 @@ async def test_consumer_retry_delay_does_not_grow_during_an_outage(
             await consumer.beats.next()
     assert "consumer: degraded beat 4, next one in 20 ms" in caplog.text
     assert "consumer: degraded beat 3," not in caplog.text
+    assert "consumer: the server is available again" in caplog.text.partition("consumer: degraded beat 4")[2]
+
+
+@pytest.mark.slow
+async def test_worker_with_many_queues_logs_that_the_server_is_back(start_server, caplog):
+    caplog.set_level("INFO", "echomq")
+    server = start_server()
+    mq = EchoMQ(f"{server.url}?call_timeout=0.5", queues=[f"q{n}" for n in range(9)])
+    mq.job(name="hello")(lambda: None)
+    async with mq, serving(mq):
+        await until(lambda: "serving" in caplog.text)
+        caplog.clear()
+        server.freeze()
+        await until(lambda: re.search(r"\+\d+:consumer: degraded beat", caplog.text))
+        server.thaw()
+        await until(lambda: re.search(r"\+\d+:consumer: the server is available again", caplog.text))
+
+
+async def test_change_of_primary_behind_an_address_is_a_warning(server, start_server, caplog):
+    old = start_server()
+    with Proxy(old) as proxy, old.client() as client:
+        async with EchoMQ(proxy.url) as mq:
+            await mq.aconnection()
+            proxy.server = server
+            client.execute("REPLICAOF", "127.0.0.1", free_port())
+            await mq.remote("hello", queue="default").aenqueue()
+    assert [record.levelname for record in caplog.records if "new primary" in record.message] == ["WARNING"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("start", ["start_sentinels", "start_cluster"])
+def test_failover_is_a_warning_that_names_the_new_primary(request, start, caplog):
+    servers = request.getfixturevalue(start)(replicas=1)
+    old = servers.primary_of("default") if start == "start_cluster" else servers.primary
+    with EchoMQ(servers.url, patience=40) as mq:
+        hello = mq.job(name="hello")(lambda: None)
+        hello.enqueue()
+        new = servers.fail_over(old)
+        wait_until(lambda: hello.enqueue() and " is now " in caplog.text)
+    (record,) = (record for record in caplog.records if " is now " in record.message)
+    assert (record.levelname, new.address in record.message) == ("WARNING", True)
 
 
 @pytest.mark.parametrize("queues", [1, 9])

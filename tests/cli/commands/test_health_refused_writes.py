@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import os
 import socket
+import threading
 
 import pytest
 
+from echomq.app.inspect import refused_writes
 from echomq.protocol.verbs import workers
-from echomq.wire import connect
+from echomq.wire import connect, replication
 from support.servers import wait_until
 
 
@@ -76,6 +78,8 @@ def test_user_who_may_only_read_gets_the_verdict_on_the_queues(run_cli, shop, cl
     shop.raw.execute("ACL", "SETUSER", "reader", "on", ">pw", "~*", "&*", "+@all", "-@write")
     url = f"unix://reader:pw@{cli_server.socket_path}"
     assert run_cli("health", "--url", url).code == 0
+    assert run_cli("health", "--url", f"{url}?replicas=1").code == 0
+    assert b"cmdstat_wait" not in shop.raw.execute("INFO", "commandstats")
     lose_replicas(shop.raw, cli_server.folder)
     assert run_cli("health", "--url", url).code == 0
 
@@ -99,3 +103,34 @@ def test_on_a_cluster_only_the_queues_of_the_refusing_primary_fail(run_cli, clus
     finally:
         node.execute("CONFIG", "SET", "min-replicas-to-write", 0)
     assert {row["queue"]: row["code"] for row in document["queues"]} == {refusing: 1, accepting: 0}
+
+
+@pytest.mark.parametrize("options", [[], ["--here"]])
+def test_health_exits_with_1_while_a_replica_of_the_url_is_missing(run_cli, sentinels, queue, monkeypatch, options):
+    def health(replicas):
+        return run_cli("health", *options, "--url", f"{sentinels.url}?replicas={replicas}&call_timeout=60")
+
+    present = len(sentinels.replicas)
+    with connect(sentinels.url, lease_node=False) as conn:
+        about = {"host": socket.gethostname(), "pid": os.getpid(), "in_hand": 0, "started_ms": 1}
+        conn.run(workers.beat(queue, "worker", json.dumps(about)))
+    monkeypatch.setattr(replication, "_WAIT_S", 30)
+    assert health(present).code == 0
+    monkeypatch.setattr(replication, "_WAIT_S", 0.05)
+    before = set(sentinels.primary.execute("KEYS", "*"))
+    sentinels.primary.execute("CONFIG", "RESETSTAT")
+    result = health(present + 1)
+    assert (result.code, "a replica is missing" in result.out) == (1, True)
+    assert sentinels.primary.info("commandstats")["cmdstat_wait"].startswith("calls=1,")
+    assert set(sentinels.primary.execute("KEYS", "*")) == before
+
+
+def test_primaries_of_a_cluster_are_checked_at_the_same_time(run_cli, cluster, monkeypatch):
+    together, check = threading.Barrier(3, timeout=40), refused_writes._refusals_of_primary
+    monkeypatch.setattr(refused_writes, "_refusals_of_primary", lambda *args: (together.wait(), check(*args))[1])
+    monkeypatch.setattr(replication, "_WAIT_S", 0.05)
+    addresses = {cluster.queue_on(node): node.address for node in cluster.primaries}
+    with connect(cluster.url) as conn:
+        conn.run_many(workers.beat(queue, "worker", "{}") for queue in addresses)
+    rows = run_cli("health", "--url", f"{cluster.url}?replicas=2", "--json").json["queues"]
+    assert [(row["code"], addresses[row["queue"]] in row["says"]) for row in rows] == [(1, True)] * 3

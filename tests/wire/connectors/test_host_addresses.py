@@ -36,8 +36,8 @@ def test_unresponsive_first_address_is_skipped_and_then_tried_last(server, tmp_p
         async_connection, "_with_timeout", lambda s, work: within(0.05 if tried == ["127.0.0.2"] else s, work)
     )
 
-    async def two_addresses(_, port, **options):
-        return [info for ip in ("127.0.0.2", "127.0.0.1") for info in socket.getaddrinfo(ip, port, **options)]
+    def two_addresses(_, port, look_up=socket.getaddrinfo, **options):
+        return [info for ip in ("127.0.0.2", "127.0.0.1") for info in look_up(ip, port, **options)]
 
     async def forward(reader, writer):
         while data := await reader.read(1 << 16):
@@ -53,7 +53,7 @@ def test_unresponsive_first_address_is_skipped_and_then_tried_last(server, tmp_p
             port = front.sockets[0].getsockname()[1]
             sockets.enter_context(socket.create_server(("127.0.0.2", port), backlog=0))
             sockets.enter_context(socket.create_connection(("127.0.0.2", port)))
-            asyncio.get_running_loop().getaddrinfo = two_addresses
+            monkeypatch.setattr(socket, "getaddrinfo", two_addresses)
             url = f"valkeys://localhost:{port}?ssl_ca_certs={tmp_path}/ca.pem" if tls else f"valkey://localhost:{port}"
             for _ in range(2):
                 conn = await aconnect(url, lease_node=False)

@@ -36,22 +36,17 @@ class SlowDnsLoop(asyncio.SelectorEventLoop):
             for _ in range(5):  # let the timers that are now due run, and the tasks that they wake
                 await asyncio.sleep(0)
 
-    async def getaddrinfo(self, host, port, **options):
-        if host == HOST:
-            await self.wait_for_name_server()
-        return socket.getaddrinfo("127.0.0.1", port, **options)
-
 
 @pytest.fixture
 def runner(monkeypatch):
-    """A runner with a `SlowDnsLoop`. The first lookup of `HOST` in another thread is slow too."""
+    """A runner with a `SlowDnsLoop`. Of the lookups of blocking connections, only the first is slow."""
     monkeypatch.setattr(host_addresses, "LOOKUP_S", 1_000)
     real, looked_up = socket.getaddrinfo, []
     with asyncio.Runner(loop_factory=SlowDnsLoop) as runner:
         loop = runner.get_loop()
 
         def getaddrinfo(host, *args, **options):
-            if host == HOST and not looked_up:
+            if host == HOST and ("type" in options or not looked_up):
                 looked_up.append(host)
                 asyncio.run_coroutine_threadsafe(loop.wait_for_name_server(), loop).result()
             return real("127.0.0.1" if host == HOST else host, *args, **options)

@@ -16,6 +16,7 @@ from typing import Final
 
 from echomq.app.client.backend import Connected
 from echomq.app.client.no_worker_warning import NoWorkerWarning
+from echomq.app.client.timed_reads import read_in_time, remaining_timeout, time_left
 from echomq.app.client.wait_in_job import warning_if_long
 from echomq.app.errors import ResultTimeoutError
 from echomq.protocol.call import Plan
@@ -36,24 +37,18 @@ def ending(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> J
     """Return a job's final status, or its last known status after `timeout_s`."""
     if mq.backend.eager is not None:
         return mq.backend.eager.ending(job_id)
-    began = time.monotonic()
+    began, status = time.monotonic(), JobStatus(State.UNKNOWN)
     try:
-        (status,) = mq.run(statuses(queue, (job_id,)))
+        (status,) = read_in_time(mq, statuses(queue, (job_id,)), timeout_s)
     except DisconnectedError:
         if timeout_s == 0:
             raise
-    else:
-        if status.is_final or timeout_s == 0:
-            return status
+    if status.is_final or (left_s := time_left(timeout_s, began)) == 0:
+        return status
     if must_poll():
-        return _poll(mq, queue, job_id, time_left(timeout_s, began))
-    wait = warning_if_long(mq.aending(queue, job_id, time_left(timeout_s, began)), job_id, timeout_s)
+        return _poll(mq, queue, job_id, left_s)
+    wait = warning_if_long(mq.aending(queue, job_id, left_s), job_id, timeout_s)
     return mq.backend.connections.loop_thread.run(wait)
-
-
-def time_left(seconds: float | None, began: float) -> float | None:
-    """Return the remaining seconds of a timeout. `began` is its start time on the monotonic clock."""
-    return None if seconds is None else max(0.0, seconds - (time.monotonic() - began))
 
 
 def threads_are_greenlets() -> bool:
@@ -68,12 +63,13 @@ def must_poll() -> bool:
 
 
 def _poll(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> JobStatus:
-    until = inf if timeout_s is None else time.monotonic() + timeout_s
+    began = time.monotonic()
+    until = inf if timeout_s is None else began + timeout_s
     status, pause_s = JobStatus(State.UNKNOWN), 0.002
     no_worker = NoWorkerWarning(queue)
     while True:
         with suppress(DisconnectedError):
-            (status,) = mq.run(statuses(queue, (job_id,)))
+            (status,) = read_in_time(mq, statuses(queue, (job_id,)), remaining_timeout(timeout_s, began))
         if status.is_final or (left_s := until - time.monotonic()) <= 0:
             return status
         if timeout_s is None:

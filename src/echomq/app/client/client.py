@@ -11,13 +11,14 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from echomq.app.client.backend import Backend
-from echomq.app.client.blocking_wait import ending, time_left
+from echomq.app.client.blocking_wait import ending
 from echomq.app.client.connections import Connections
 from echomq.app.client.planned import new_send
 from echomq.app.client.send_hooks import SendHook
 from echomq.app.client.send_options import NO_OPTIONS, SendOptions
 from echomq.app.client.sender_events import observed
 from echomq.app.client.sending import asend, send
+from echomq.app.client.timed_reads import read_limit_s, remaining_timeout, time_left
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import BlockingCallWarning, UndeclaredQueueWarning
 from echomq.app.inspect.queue_names import queue_of
@@ -297,8 +298,9 @@ class Client:
         began = time.monotonic()
         while True:
             try:
-                waiter = await self._backend.connections.result_waiter()
-            except DisconnectedError:  # the server went down before this loop's first wait
+                async with asyncio.timeout(read_limit_s(self, remaining_timeout(timeout_s, began))):
+                    waiter = await self._backend.connections.result_waiter()
+            except (DisconnectedError, TimeoutError):  # the server went down before this loop's first wait
                 if time_left(timeout_s, began) == 0:
                     return JobStatus(State.UNKNOWN)
                 await asyncio.sleep(0.1)

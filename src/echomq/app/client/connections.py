@@ -9,12 +9,14 @@ import weakref
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import replace
 from datetime import timedelta
+from functools import cached_property
 
 from echomq.app.client.concurrent_sends import ConcurrentSends
 from echomq.app.client.loop_thread import LoopThread
 from echomq.app.client.result_waiter import ResultWaiter
 from echomq.identity.forks import notice_fork, on_fork
 from echomq.identity.interruptions import uninterrupted
+from echomq.protocol.errors import EchoMQError, copy_of
 from echomq.protocol.validation import name_of
 from echomq.wire import FENCE, AsyncConnector, Connector, ConnectorOptions, Wire, fork
 from echomq.wire.connector_options import check_patience
@@ -89,6 +91,17 @@ class _LoopConnector:
                 await connector.close()
 
 
+class _ConnectAttempt:
+    """An attempt to open the blocking connector. The threads that wait for it share its error.
+
+    Each attempt has its own lock. With one lock for all, those threads could be overtaken by the next attempt.
+    """
+
+    def __init__(self) -> None:
+        self.lock = threading.RLock()  # a signal handler may send while this thread connects
+        self.error: EchoMQError | None = None
+
+
 class Connections:
     """An app's server and its connectors. A forked child opens its own.
 
@@ -112,7 +125,7 @@ class Connections:
         self.wire: Wire = check_wire(wire if wire is not None else named or "auto")
         self._patience = check_patience(patience.total_seconds() if isinstance(patience, timedelta) else patience)
         self._reachability = Reachability()
-        self._lock = threading.RLock()  # a signal handler may send while this thread connects
+        self._attempt = _ConnectAttempt()
         self._blocking: Connector | None = None
         self._at_exit: weakref.finalize[[], Connections] | None = None
         self._by_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _LoopConnector] = (
@@ -140,6 +153,21 @@ class Connections:
         options = ConnectorOptions(fence=self.fence, wire=self.wire, patience=self._patience)
         return options if self.server.target is None else options.with_url_timeouts(self.server.source())
 
+    @cached_property
+    def time_limits(self) -> tuple[float, float]:
+        """The seconds after which an unanswered call fails, and the longest that a call can take in an outage."""
+        options = self.options()
+        return options.call_timeout, options.longest_call_s
+
+    @property
+    def was_connected(self) -> bool:
+        """Whether any of the app's connectors has ever reached the server."""
+        return self._reachability.was_connected
+
+    def is_used_by_this_thread(self) -> bool:
+        """Return whether this thread is in the middle of a call on the blocking connector."""
+        return (connector := self._blocking) is not None and connector.internal_is_used_by_this_thread()
+
     @uninterrupted
     def _connect(self) -> Connector:
         connector = Connector(self.server.source(), self.options(), reachability=self._reachability)
@@ -153,11 +181,17 @@ class Connections:
     def blocking(self) -> Connector:
         """Return the blocking connector, opening it on first use."""
         notice_fork()
-        if (connector := self._blocking) is None:
-            with self._lock:
-                if (connector := self._blocking) is None:
-                    connector = self._adopt(self._connect())
-        return connector
+        return self._blocking or self._open_blocking(self._attempt)
+
+    def _open_blocking(self, attempt: _ConnectAttempt) -> Connector:
+        with attempt.lock:
+            if attempt.error is not None:
+                raise copy_of(attempt.error)
+            try:
+                return self._blocking or self._adopt(self._connect())
+            except EchoMQError as error:
+                attempt.error, self._attempt = copy_of(error), _ConnectAttempt()
+                raise
 
     def _adopt(self, connector: Connector) -> Connector:
         if self._blocking is not None:  # a signal handler has connected meanwhile
@@ -221,7 +255,7 @@ class Connections:
         notice_fork()
         self.loop_thread.close()
         self.server.forget_home()
-        with self._lock:
+        with self._attempt.lock:
             connector, self._blocking = self._blocking, None
             if self._at_exit is not None:
                 self._at_exit.detach()
@@ -255,7 +289,7 @@ class Connections:
         fork.kept_from_finalizers.append(tuple(self._by_loop.values()))
         self._by_loop.clear()
         self._blocking = self._last_sends = None
-        self._lock = threading.RLock()  # a thread of the parent may have held the old lock
+        self._attempt = _ConnectAttempt()  # a thread of the parent may have held the old lock
 
 
 def _close_soon(connector: _LoopConnector) -> None:

@@ -16,6 +16,7 @@ from zlib import crc32
 from echomq.app.client import blocking_wait, wait_in_job
 from echomq.app.client.client import Client
 from echomq.app.client.no_worker_warning import NoWorkerWarning
+from echomq.app.client.timed_reads import time_left
 from echomq.app.errors import ResultError, StreamRestartedError
 from echomq.app.payload.json_values import encode_value
 from echomq.protocol.call import Plan
@@ -222,4 +223,4 @@ class StreamReader:
             self._pause_s = after_run_s if push.run_has_ended else _PAUSE_WITH_PUSHES_S
 
     def _remaining_s(self) -> float | None:
-        return blocking_wait.time_left(self._job.timeout_s, self._started_at)
+        return time_left(self._job.timeout_s, self._started_at)

@@ -17,7 +17,8 @@ LAPSED_MS: Final = 5_000
 class QueueProblem(StrEnum):
     """Something that keeps a queue's jobs from starting until somebody acts. The members are also strings.
 
-    They decide the exit code of `echomq health`. A paused queue can only be `UNREADABLE` or `SERVER_FULL`.
+    They decide the exit code of `echomq health`. A paused queue can only be `UNREADABLE`, `SERVER_FULL` or
+    `WRITES_REFUSED`.
     """
 
     UNREADABLE = "unreadable"
@@ -36,6 +37,11 @@ class QueueProblem(StrEnum):
     """The server is at `maxmemory`, and takes no new job. Exit code 5."""
     NOT_LOADED = "not_loaded"
     """No live worker can load a job process for a job that is next in line. Exit code 0, or 6 with `--here`."""
+    WRITES_REFUSED = "writes_refused"
+    """The server refuses all writes, or lacks a replica that `replicas` asks for. Exit code 1.
+
+    Finding this takes a write, so `mq.inspect` never reports it. The Prometheus exporter does.
+    """
 
 
 def problems(

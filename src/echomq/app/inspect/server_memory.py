@@ -6,14 +6,13 @@ A server that hides `INFO memory` counts as not full. For the memory that each q
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from typing import Final, NamedTuple
 
 from echomq.protocol.call import Call, Plan
-from echomq.protocol.cluster_nodes import IS_CLUSTER, SLOT_RANGES, SlotRange, primaries, primaries_by_address
+from echomq.protocol.cluster_nodes import primaries, primaries_by_address, queues_by_primary
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
-from echomq.protocol.keys import keys, slot_of
+from echomq.protocol.keys import keys
 from echomq.wire.server_warnings import parse_info
 
 _MARGIN_BYTES: Final = 1 << 20
@@ -64,26 +63,9 @@ def any_is_full() -> Plan[bool]:
 
 def on_full_servers(queues: Sequence[str]) -> Plan[set[str]]:
     """Return the queues whose server is full, asking each server once."""
-    homes = {queue: keys(queue).base for queue in queues}
-    ranges = (yield from _slot_ranges(homes[queues[0]])) if len(queues) > 1 else []
-    by_server: dict[object, list[str]] = {}
-    for queue, home in homes.items():
-        server = next((slot_range.primary for slot_range in ranges if slot_of(home) in slot_range.slots), None)
-        by_server.setdefault(server, []).append(queue)
-    answers = yield from together(is_full(homes[server_queues[0]]) for server_queues in by_server.values())
-    return {
-        queue
-        for server_queues, full in zip(by_server.values(), answers, strict=True)
-        if full
-        for queue in server_queues
-    }
-
-
-def _slot_ranges(home: str) -> Plan[list[SlotRange]]:
-    try:
-        return (yield replace(SLOT_RANGES, home=home)) if (yield replace(IS_CLUSTER, home=home)) else []
-    except ServerError:
-        return []
+    groups = yield from queues_by_primary(queues)
+    answers = yield from together(is_full(keys(group[0]).base) for group in groups)
+    return {queue for group, full in zip(groups, answers, strict=True) if full for queue in group}
 
 
 def says_full(info: Mapping[str, str]) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -17,7 +16,6 @@ if TYPE_CHECKING:
     from echomq.app.inspect.health import QueueProblem
     from echomq.app.inspect.overview import QueueOverview
     from echomq.cli.local_health import LocalWorker
-    from echomq.wire import Connector
 
 HEALTHY: Final = 0
 BROKEN: Final = 1
@@ -26,8 +24,16 @@ LATE: Final = 4
 FULL: Final = 5
 NOT_LOADED: Final = 6
 
-_CODES: Final = {"no_worker": UNSERVED, "workers_stuck": UNSERVED, "late": LATE, "lapsed": LATE, "server_full": FULL}
-"""The exit code for each `QueueProblem` that can be detected from a queue's counts."""
+_CODES: Final = {
+    "unreadable": BROKEN,
+    "writes_refused": BROKEN,
+    "no_worker": UNSERVED,
+    "workers_stuck": UNSERVED,
+    "late": LATE,
+    "lapsed": LATE,
+    "server_full": FULL,
+}
+"""The exit code for each `QueueProblem` that makes a queue unhealthy. The Prometheus exporter reports them all."""
 
 _FULL_ADVICE: Final = "echomq memory shows whether results, dead jobs or waiting jobs fill it"
 
@@ -76,7 +82,8 @@ def health(
     Exit codes:
       0  healthy
       1  the server cannot be reached or refuses all writes, as with a
-         full disk, or a queue cannot be read
+         full disk, a replica that ?replicas= asks for is missing, or a
+         queue cannot be read
       2  invalid arguments or no such queue
       3  jobs are waiting and no live worker serves their queue, or
          timed-out threads hold every slot of its workers
@@ -95,21 +102,23 @@ def health(
     """
     from echomq.app.inspect import server_memory
     from echomq.app.inspect.queues import overviews
+    from echomq.app.inspect.refused_writes import refusals
     from echomq.app.inspect.waiting.why import SERVER_FULL
     from echomq.cli import output, queue_rows
     from echomq.cli.local_health import local_workers
+    from echomq.protocol.cluster_nodes import queues_by_primary
 
     live_ms, late_ms = round(silence * 1_000), round(late * 1_000)
     with connected(url, fence, wire) as conn:
         names = known_queues(conn, queues or [])
-        refused = _refused_writes(conn, names)
+        refused = refusals(conn, conn.run(queues_by_primary(names)))
         if here:
             workers = local_workers(conn, names, live_ms=live_ms, late_ms=late_ms)
             raise typer.Exit(_report_workers(workers, next(iter(refused.values()), None), json=json))
         found, broken = conn.run(overviews(names, live_ms=live_ms))
         full_and_unused = not (found or broken) and conn.run(server_memory.any_is_full())
     verdicts = [_verdict(overview, late_ms, refused.get(overview.queue)) for overview in found]
-    verdicts += [Verdict(name, BROKEN, f"cannot be read: {why}") for name, why in broken]
+    verdicts += [Verdict(name, _CODES["unreadable"], f"cannot be read: {why}") for name, why in broken]
     code = BROKEN if refused else _worst(verdicts, FULL if full_and_unused else HEALTHY)
     if json:
         failing = {
@@ -153,16 +162,6 @@ class Verdict:
 
 def _worst(verdicts: list[Verdict], otherwise: int) -> int:
     return min((verdict.code for verdict in verdicts if verdict.code != HEALTHY), default=otherwise)
-
-
-def _refused_writes(conn: Connector, queues: Sequence[str]) -> dict[str, str]:
-    """Return a sentence for each queue whose server refuses all writes. Without queues, ask about the shared keys."""
-    from echomq.app.inspect.refused_writes import refusals
-    from echomq.protocol.keys import VERSION, keys
-
-    prefixes = {keys(queue).base: queue for queue in queues} or {VERSION: ""}
-    replies = conn.run(refusals(list(prefixes)))
-    return {prefixes[prefix]: f"the server refuses writes: {reply}" for prefix, reply in replies.items()}
 
 
 def _report_workers(workers: list[LocalWorker], refused: str | None, *, json: bool) -> int:
@@ -211,7 +210,7 @@ def _verdict(overview: QueueOverview, late_ms: int, refused: str | None) -> Verd
     from echomq.protocol.views.queue_view import copy_warning
 
     if refused:
-        return Verdict(overview.queue, BROKEN, refused)
+        return Verdict(overview.queue, _CODES["writes_refused"], refused)
     found = problems(overview, late_ms=late_ms)
     notes = (
         _how_served(overview, found[0] if found else None),

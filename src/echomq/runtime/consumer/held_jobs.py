@@ -8,20 +8,23 @@ from __future__ import annotations
 
 import threading
 import time
-from contextlib import closing, suppress
+from contextlib import suppress
 from typing import Final
 
 from echomq.identity.errors import EchoMQError
-from echomq.identity.text import counted
 from echomq.protocol.validation import MAX_SPAN_MS
+from echomq.protocol.verbs.lapses import mark_lapse_cause
 from echomq.runtime.active_jobs import ActiveJob, ActiveJobs
 from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.consumer.settlement import release_call
 from echomq.runtime.error_text import one_line
 from echomq.runtime.lease_keeper import LeaseKeeper
 from echomq.runtime.periodic_loop import log
+from echomq.wire import Connector
 
 _RENEW_S: Final = 1.0
+_RELEASE_S: Final = 1.5
+"""The timeout for handing jobs back. It leaves time to log a failure before the process exits."""
 
 
 class HeldJobs:
@@ -32,6 +35,9 @@ class HeldJobs:
         self._lease_ms = lease_ms
         self._keeper = LeaseKeeper(dial)
         self._queues: dict[str, ActiveJobs] = {}
+        self._conn: Connector
+        self.obstacles: dict[ActiveJob, str] = {}
+        """Why each job cannot be handed back. Until `prepare` has finished, that is every job."""
 
     def add(self, queue: str, active: ActiveJob) -> None:
         """Take a job over from its consumer. Call this on the loop."""
@@ -42,24 +48,41 @@ class HeldJobs:
             self._queues[queue] = ActiveJobs(queue, set(), self._lease_ms, stuck_ms=MAX_SPAN_MS)
             self._keeper.add(self._queues[queue])
         self._queues[queue].active.add(active)
+        self.obstacles[active] = "the server did not answer"
 
     def groups(self) -> list[ActiveJobs]:
         """Return the jobs by queue. Safe in any thread."""
         return self._keeper.groups()
 
-    def hand_back(self) -> None:
-        """Release the held jobs without using up an attempt. The process must exit right after this."""
-        held = [(group.queue, active) for group in self.groups() for active in group.active]
+    def jobs(self) -> list[tuple[str, ActiveJob]]:
+        """Return each job with its queue."""
+        return [(group.queue, active) for group in self.groups() for active in group.active]
+
+    def prepare(self) -> None:
+        """Connect, and find out with a write which jobs can be handed back. Those leave `obstacles`.
+
+        The log is written before the jobs are handed back, because a slow log would otherwise let them run beside
+        their next runs. This check keeps that log true.
+        """
+        held = self.jobs()
         try:
-            with closing(self._connections.connect("handing back")) as conn:
-                answers = conn.run_many(release_call(queue, active) for queue, active in held)
+            self._conn = self._connections.connect("handing back")
+            answers = self._conn.run_many(mark_lapse_cause(queue, [active.job], "stopping") for queue, active in held)
         except (EchoMQError, OSError) as error:
-            lost, leases = counted(len(held), "job"), "its lease" if len(held) == 1 else "their leases"
-            log.warning("could not hand back %s; %s will expire: %s", lost, leases, one_line(error))
+            self.obstacles = dict.fromkeys(self.obstacles, one_line(error))
             return
+        self.obstacles = {
+            active: one_line(answer) if isinstance(answer, EchoMQError) else "this worker has lost its lease"
+            for (_, active), answer in zip(held, answers, strict=True)
+            if answer
+        }
+
+    def hand_back(self, held: list[tuple[str, ActiveJob]]) -> None:
+        """Release prepared jobs without using up an attempt. The process must exit right after this."""
+        answers = self._conn.run_many((release_call(queue, active) for queue, active in held), timeout=_RELEASE_S)
         for (queue, active), answer in zip(held, answers, strict=True):
             if isinstance(answer, EchoMQError):
-                log.warning("could not hand back job %s to queue %s: %s", active.job.id, queue, one_line(answer))
+                warn_not_handed_back(queue, active, one_line(answer))
 
     def _renew(self) -> None:
         while True:
@@ -67,3 +90,7 @@ class HeldJobs:
             time.sleep(min(self._lease_ms / 4_000, _RENEW_S))
             with suppress(EchoMQError, OSError):  # the server is down
                 self._keeper.beat()
+
+
+def warn_not_handed_back(queue: str, active: ActiveJob, reason: str) -> None:
+    log.warning("could not hand back job %s to queue %s, so its lease will expire: %s", active.job.id, queue, reason)

@@ -90,12 +90,13 @@ class Shutdown:
             # settle, and the shutdown can end now.
             self._end_if_settled(under_way)
         if self.phase is ShutdownPhase.SIGN_OFF and now >= self.ends_at:
-            log.warning(
-                "queue %s: could not record the outcome of %s; %s will expire",
-                self._active_jobs.queue,
-                counted(len(self._active_jobs.active), "job"),
-                "its lease" if len(self._active_jobs.active) == 1 else "their leases",
-            )
+            if unsettled := len(self._active_jobs.active):
+                log.warning(
+                    "queue %s: could not record the outcome of %s; %s will expire",
+                    self._active_jobs.queue,
+                    counted(unsettled, "job"),
+                    "its lease" if unsettled == 1 else "their leases",
+                )
             self.phase = ShutdownPhase.OVER
 
     def _end_if_settled(self, under_way: bool) -> None:

@@ -30,7 +30,7 @@ class NodeState(Reachability):
 
     def __init__(self, target: Target, *, announced: bool) -> None:
         super().__init__()
-        self._has_answered = self._was_connected = True  # the cluster was reached, so its URL is known to be right
+        self._has_answered = self.was_connected = True  # the cluster was reached, so its URL is known to be right
         self.never_reached = announced
         self.target = replace(target, cluster_role="node")
         self.refusing: Outage | None = None

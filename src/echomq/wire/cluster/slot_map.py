@@ -7,11 +7,9 @@ thread fetches the map from another node.
 from __future__ import annotations
 
 import logging
-import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from typing import Final, TypeAlias, cast
 
@@ -23,6 +21,7 @@ from echomq.protocol.errors import DENIED, ConnectError, EchoMQError, ServerErro
 from echomq.wire.call_hash_slots import HOME_SLOT
 from echomq.wire.cluster.node_state import NodeState
 from echomq.wire.connector_options import ConnectorOptions
+from echomq.wire.daemon_threads import start_thread
 from echomq.wire.handshake import Handshake, NotReadyError, ServerRefusedError, greet_only
 from echomq.wire.resp import raw
 from echomq.wire.server_warnings import acl_advice
@@ -40,17 +39,6 @@ SLOTS: Final = 16_384
 REFRESH_EVERY_S: Final = 0.1
 
 
-def start_thread(work: Callable[[], None]) -> threading.Thread | None:
-    """Run `work` in a thread, or directly if the interpreter is shutting down and cannot start one."""
-    if not sys.is_finalizing():  # Python 3.11 would hang in `start`
-        with suppress(RuntimeError):
-            thread = threading.Thread(target=work, name="echomq-cluster", daemon=True)
-            thread.start()
-            return thread
-    work()
-    return None
-
-
 class SlotMap:
     """The slot map of the cluster that `target` belongs to. It is thread-safe."""
 
@@ -63,6 +51,7 @@ class SlotMap:
         self._members: dict[tuple[str, int], NodeState] = {}  # the nodes, by announced host and port
         self._reached_as: dict[str, NodeState] = {}  # nodes that are reached at the URL's address, by node id
         self._ranges: Sequence[SlotRange] = ()
+        self._replicas: set[NodeState] = set()
         self._uses_hostnames = False
         self._warning = Once()
         self._refreshing = threading.Lock()
@@ -105,6 +94,8 @@ class SlotMap:
             # The reply lacks the host name that TLS needs, and has no address for a node that announces none.
             if self._uses_hostnames or (host == "?" and self._members):
                 return int(slot)
+        elif self._warn_if_promoted(node):
+            self._replicas.add(sender)
         self.owners[int(slot)] = node or self._node_at(host, int(port), sender)
         return int(slot)
 
@@ -116,7 +107,16 @@ class SlotMap:
         for slot_range in ranges:
             primary = members[slot_range.primary.host, slot_range.primary.port]
             owners[slot_range.slots.start : slot_range.slots.stop] = [primary] * len(slot_range.slots)
+            self._warn_if_promoted(primary)
+            self._replicas.update(members[node.host, node.port] for node in slot_range.replicas)
         self.owners, self._members, self._ranges = owners, members or self._members, ranges
+
+    def _warn_if_promoted(self, primary: NodeState) -> bool:
+        """Log a failover if this primary was last known as a replica, and return whether it was."""
+        if was_replica := primary in self._replicas:
+            self._replicas.discard(primary)
+            _log.warning("the cluster's replica %s is now a primary", primary.target.address)
+        return was_replica
 
     def _node_for(self, node: AnnouncedNode, sender: NodeState) -> NodeState:
         return self._reached_as.get(node.id) or self._as_announced(node, sender)
@@ -134,7 +134,7 @@ class SlotMap:
     def refresh_soon(self) -> None:
         """Refresh the map in a background thread, unless a refresh is running or has just finished."""
         if time.monotonic() - self.refreshed_at >= REFRESH_EVERY_S and self._refreshing.acquire(blocking=False):
-            start_thread(self._refresh_quietly)
+            start_thread(self._refresh_quietly, "echomq-cluster")
 
     def _refresh_quietly(self) -> None:
         try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections import deque
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from time import monotonic
 from typing import Any, Final, Protocol, TypeAlias, TypeVar, cast
@@ -15,6 +15,7 @@ from echomq.protocol.errors import ConnectError, DisconnectedError, EchoMQError,
 from echomq.wire.call_kinds import only_reads
 from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.connectors import host_addresses
+from echomq.wire.daemon_threads import start_call
 from echomq.wire.handshake import AskPassword, Handshake, Outcome, SendCommands, not_trusted, tls_advice
 from echomq.wire.pipeline import PendingCall, Pipeline, lost, refusal, unreadable
 from echomq.wire.replication import ReplicatedPipeline
@@ -130,7 +131,8 @@ class AsyncConnection(asyncio.Protocol):
             return [ip]
         try:
             with self._owner.looking_up():
-                return await _with_timeout(timeout_s, host_addresses.resolve(self.target))
+                lookup = call_in_thread(self._loop, lambda: host_addresses.resolve(self.target))
+                return await _with_timeout(timeout_s, lookup)
         except TimeoutError as error:
             raise ConnectError(
                 f"cannot connect to {self.target.address}: the DNS lookup of its name took over {timeout_s:g} s"
@@ -316,19 +318,12 @@ def ignore_outcome(future: asyncio.Future[Any]) -> None:
 
 
 def call_in_thread(loop: asyncio.AbstractEventLoop, function: Callable[[], T]) -> asyncio.Future[T]:
-    """Call `function` in a thread. In an `atexit` hook, where executors accept no more work, call it on the loop."""
-
-    async def on_the_loop() -> T:
-        return function()
-
-    try:
-        return loop.run_in_executor(None, function)
-    except RuntimeError:
-        return loop.create_task(on_the_loop())
+    """Call `function` in a thread of its own, which neither waits for the app's threads nor delays the exit."""
+    return asyncio.wrap_future(start_call(function), loop=loop)
 
 
-async def _with_timeout(seconds: float, work: Coroutine[Any, Any, T]) -> T:
-    task = asyncio.create_task(work)
+async def _with_timeout(seconds: float, work: Awaitable[T]) -> T:
+    task = asyncio.ensure_future(work)
     await _wait_or_cancel([task], seconds)
     return task.result()
 

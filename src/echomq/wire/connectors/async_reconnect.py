@@ -40,7 +40,7 @@ from echomq.wire.connectors import host_addresses
 from echomq.wire.connectors.async_connection import AsyncCall, AsyncConnection, call_in_thread, fail, ignore_outcome
 from echomq.wire.connectors.blocking_connection import ask_once
 from echomq.wire.handshake import PERMANENT_ERRORS, ClusterFoundError, handshake
-from echomq.wire.outage import Outage, Reachability
+from echomq.wire.outage import SILENCE_CAUSE, Outage, Reachability
 from echomq.wire.pipeline import PendingCall, lost, refusal
 from echomq.wire.resp import pack, raw
 from echomq.wire.server_choice import FixedSource, Source, may_block, prepared
@@ -224,7 +224,7 @@ class Reconnector:
                     self._set_timer(now + min(1.0, max(_RECHECK_S, now - late.deadline)))
                     return
                 self._reachability.record_failure(time.monotonic() - (late.timeout or 0))
-                connection.drop(f"{late.call.verb} got no answer within {late.timeout:g} s: the server may be frozen")
+                connection.drop(f"{late.call.verb} got no answer within {late.timeout:g} s: {SILENCE_CAUSE}")
         elif self._lookup_began is not None and now < self._lookup_began + host_addresses.LOOKUP_S:
             for entry in self._without_own_timeout():
                 entry.deadline = max(entry.deadline, now + self._reachability.connect_s(self._options))
@@ -457,13 +457,16 @@ class Reconnector:
             self._preparing = call_in_thread(self._loop, partial(prepared, self._source))
             # Retrieve any exception, because nobody awaits the result if the connector is closed meanwhile.
             self._preparing.add_done_callback(ignore_outcome)
-        asks_other_servers = self._is_cluster or isinstance(self._source, FixedSource)
         try:
-            with self.looking_up() if asks_other_servers else nullcontext():
+            with self.looking_up() if self._asks_for_address() else nullcontext():
                 return await asyncio.shield(self._preparing)
         finally:
             if self._preparing.done():
                 self._preparing = None
+
+    def _asks_for_address(self) -> bool:
+        """Return whether preparing the source only asks Sentinels or a cluster's nodes, and so starts no server."""
+        return self._is_cluster or isinstance(self._source, FixedSource)
 
     async def _until_loop_ends(self) -> AsyncGenerator[None, None]:
         try:
@@ -585,6 +588,8 @@ class Reconnector:
             self._opening.cancel()
             await asyncio.wait([self._opening])
         if self._preparing is not None:
+            if self._asks_for_address():
+                self._preparing.cancel()  # its thread may hang in a DNS lookup
             await asyncio.wait([self._preparing])
         if self._guard is not None:
             await self._guard.aclose()

@@ -54,10 +54,10 @@ from echomq.wire.connectors.blocking_connection import (
 )
 from echomq.wire.connectors.blocking_subscription import Subscription
 from echomq.wire.handshake import PERMANENT_ERRORS, ClusterFoundError, handshake
-from echomq.wire.outage import Reachability
+from echomq.wire.outage import SILENCE_CAUSE, Reachability
 from echomq.wire.pipeline import PendingCall, lost
 from echomq.wire.resp import pack, pack_words, raw
-from echomq.wire.server_choice import Source, prepared, resolve
+from echomq.wire.server_choice import FixedSource, Source, prepared, resolve
 from echomq.wire.subscriptions import BUFFER, MessageBuffer
 from echomq.wire.url import Target
 
@@ -66,8 +66,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-BacklogItem: TypeAlias = "tuple[BlockingCall, queues.SimpleQueue[None]]"
-"""A call in the backlog, and the queue that wakes the thread waiting for it."""
+BacklogItem: TypeAlias = "tuple[list[BlockingCall], queues.SimpleQueue[None]]"
+"""One thread's calls in the backlog, and the queue that wakes that thread."""
 
 NeverRan: TypeAlias = "dict[BlockingCall, EchoMQError]"
 """Calls that did not run, in order, each with the error that it fails with unless it is resent."""
@@ -332,8 +332,8 @@ class Connector:
                 )
             self._waiting += len(entries)
         try:
-            if timeout is DEFAULT and len(entries) == 1:
-                self._wait_in_backlog(entries[0], self._options.call_timeout)
+            if timeout is DEFAULT:
+                self._wait_in_backlog(entries, self._options.call_timeout)
                 return
             self._lock_connection(seconds)
         finally:
@@ -360,6 +360,16 @@ class Connector:
             and time.monotonic() - began < options.longest_call_s
         )
 
+    def internal_is_used_by_this_thread(self) -> bool:
+        """Return whether the caller is a signal handler or finalizer that has interrupted a call on this connector."""
+        if (router := self._router) is not None:
+            return router.is_used_by_this_thread()
+        if not (self._busy and self._connection_lock.acquire(blocking=False)):
+            return False
+        is_used = self._busy
+        self._unlock_connection()
+        return is_used
+
     def _unlock_connection(self) -> None:
         self._connection_lock.release()
         if self._backlog:
@@ -370,14 +380,14 @@ class Connector:
             with suppress(IndexError):  # another thread may have just emptied the backlog
                 self._backlog[-1][1].put(None)
 
-    def _wait_in_backlog(self, entry: BlockingCall, seconds: float) -> None:
-        """Add a call to the backlog and wait for its result, whichever thread ends up sending it."""
+    def _wait_in_backlog(self, entries: list[BlockingCall], seconds: float) -> None:
+        """Add calls to the backlog and wait for their results, whichever thread ends up sending them."""
         woken: queues.SimpleQueue[None] = queues.SimpleQueue()
-        item = entry, woken
+        item = entries, woken
         until = time.monotonic() + seconds
         self._backlog.append(item)
         try:
-            while entry.waiter is not None and not entry.waiter.done():
+            while _pending(entries):
                 if self._connection_lock.acquire(blocking=False):
                     self._send_and_unlock([], seconds)
                     continue
@@ -429,9 +439,10 @@ class Connector:
         finally:
             self._busy, self._sending, self._has_own_timeout = False, 0, False
             self._unlock_connection()
-            for entry, woken in from_backlog:
-                if entry.waiter is not None and not entry.waiter.done():
-                    entry.waiter.value = lost(entry.call, "the server", _INTERRUPTED)
+            for others, woken in from_backlog:
+                for entry in others:
+                    if entry.waiter is not None and not entry.waiter.done():
+                        entry.waiter.value = lost(entry.call, "the server", _INTERRUPTED)
                 woken.put(None)
 
     def _send_with_backlog(
@@ -454,7 +465,7 @@ class Connector:
                 taken.append(self._backlog.popleft())
             except IndexError:  # a thread whose call has timed out has just removed the last item
                 break
-        return [entry for entry, _ in taken]
+        return [entry for entries, _ in taken for entry in entries]
 
     def _exchange(self, connection: BlockingConnection, entries: list[BlockingCall], seconds: float | None) -> None:
         self._run_exchange(connection, entries, lambda: connection.exchange(entries, seconds or _FOREVER), seconds)
@@ -475,7 +486,7 @@ class Connector:
                 errors = self._take_turned_away(connection, entries)
             except TimeoutError as error:
                 self._reachability.record_failure(time.monotonic() - (seconds or 0))
-                reason = error.strerror or f"no answer within {seconds:g} s: the server may be frozen"
+                reason = error.strerror or f"no answer within {seconds:g} s: {SILENCE_CAUSE}"
                 errors = self._fail_unanswered(connection, entries, reason)
             except OSError as error:
                 reason = error.strerror or str(error)
@@ -543,8 +554,7 @@ class Connector:
 
     def _ensure_connected(self, until: float = _FOREVER, *, retry: bool = True) -> BlockingConnection:
         """Return the connection, reconnecting if needed. With `retry`, wait for the server, but not past `until`."""
-        if self._closed:
-            raise DisconnectedError("not sent: the connector is closed", sent=False)
+        self._raise_if_closed()
         if self._connection is not None:
             if self._connection.alive() and not self._connection.pipeline.primary.replaced:
                 return self._connection
@@ -566,9 +576,15 @@ class Connector:
                     raise reachability.not_sent(f"not sent: {error}", error) from error
                 failures += 1
                 time.sleep(min(left, delay_ms(RECONNECT, failures) / 1_000))  # back off
+        self._raise_if_closed()  # `close` doesn't wait for a thread that is connecting
         if not self._connection.pipeline.replica:
             self._join_node_lease(self._connection.target)
         return self._connection
+
+    def _raise_if_closed(self) -> None:
+        if self._closed:
+            self._disconnect()
+            raise DisconnectedError("not sent: the connector is closed", sent=False)
 
     def _connect(self) -> BlockingConnection:
         """Return a new connection. On a cluster, create the router if needed and raise `ClusterFoundError`."""
@@ -641,26 +657,32 @@ class Connector:
         if self._router is not None:
             self._router.finish()
         lease, self._lease = self._lease, None
-        if lease is not None and id_node_lease.leave(lease, self):
+        is_down = self._connection is None if self._router is None else self._router.slots.home.lasted_s() > 0
+        if lease is not None and id_node_lease.leave(lease, self) and not is_down:
             seconds = min(self._options.connect_s, self._options.call_timeout)
             run_plan_blocking(lease.give_back(), lambda call: self._run_one(call, seconds))
         self._closed = True
         for subscription in tuple(self._subscriptions):
             subscription.close()
-        if not self._connection_lock.acquire(timeout=self._options.timeout):
-            if self._connection is not None:
-                self._connection.interrupt()
-            self._connection_lock.acquire()
-        self._disconnect()
+        # Don't wait for a thread that is still connecting to a URL, because it may hang in a DNS lookup.
+        if self._connection is not None or not isinstance(self._source, FixedSource):
+            self._disconnect_after_current_call()
         spare, self._spare = self._spare, None
         router, self._router = self._router, None
-        self._unlock_connection()
         if router is not None:
             router.close()
         if spare is None:
             self._source.release()
         else:
             spare.close()  # this also releases the shared source
+
+    def _disconnect_after_current_call(self) -> None:
+        if not self._connection_lock.acquire(timeout=self._options.timeout):
+            if self._connection is not None:
+                self._connection.interrupt()
+            self._connection_lock.acquire()
+        self._disconnect()
+        self._unlock_connection()
 
     def suspend(self) -> None:
         """Release all resources as `close` does, but allow a later call to reconnect."""

@@ -16,9 +16,10 @@ from echomq.protocol.call import Call
 from echomq.protocol.errors import DisconnectedError, EchoMQError, copy_of
 from echomq.wire.cluster.node_state import NodeState, node_options
 from echomq.wire.cluster.routing_rules import HOME_WAIT_S, RoutedCall, RoutingRules, did_not_run
-from echomq.wire.cluster.slot_map import SlotMap, SubscriptionSource, start_thread
+from echomq.wire.cluster.slot_map import SlotMap, SubscriptionSource
 from echomq.wire.connector_options import DEFAULT, ConnectorOptions, Timeout
 from echomq.wire.connectors.blocking_connection import PENDING, AwaitedReply, BlockingCall
+from echomq.wire.daemon_threads import start_thread
 from echomq.wire.listed_queues import MAY_CREATE_QUEUE, ListedQueues
 from echomq.wire.server_choice import FixedSource
 
@@ -29,6 +30,8 @@ _MAX_THREADS: Final = 16
 
 class _NodeConnector(Protocol):
     def internal_send(self, entries: list[BlockingCall], timeout: Timeout) -> None: ...
+
+    def internal_is_used_by_this_thread(self) -> bool: ...
 
     def close(self) -> None: ...
 
@@ -122,10 +125,14 @@ class BlockingRouter:
         self._threads -= {thread for thread in tuple(self._threads) if not thread.is_alive()}
         if len(self._threads) >= _MAX_THREADS:
             return False
-        if (thread := start_thread(work)) is not None:
+        if (thread := start_thread(work, "echomq-cluster")) is not None:
             self._threads.add(thread)
             thread.join(0 if self.slots.home.lasted_s() else HOME_WAIT_S)
         return True
+
+    def is_used_by_this_thread(self) -> bool:
+        """Return whether this thread is in the middle of a call to any node."""
+        return any(connector.internal_is_used_by_this_thread() for connector in tuple(self._nodes.values()))
 
     def finish(self) -> None:
         """Wait up to `timeout` for housekeeping, unless the home node is down."""

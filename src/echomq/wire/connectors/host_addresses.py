@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import socket
 from ipaddress import ip_address
 from typing import Final
@@ -24,9 +23,9 @@ def literal(target: Target) -> str | None:
         return None
 
 
-async def resolve(target: Target) -> list[str]:
+def resolve(target: Target) -> list[str]:
     """Return the host's IP addresses in the resolver's order, but with failed ones at the end. Raises `OSError`."""
-    found = await asyncio.get_running_loop().getaddrinfo(target.host, target.port, type=socket.SOCK_STREAM)
+    found = socket.getaddrinfo(target.host, target.port, type=socket.SOCK_STREAM)
     # Format each address with `getnameinfo`. Unlike the first item of the socket address, its result includes the scope
     # of a link-local address.
     ips = (socket.getnameinfo(info[4], socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)[0] for info in found)

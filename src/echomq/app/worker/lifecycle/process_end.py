@@ -22,7 +22,7 @@ from echomq.app.worker.lifecycle import own_process
 from echomq.app.worker.lifecycle.own_process import call_after, log
 from echomq.app.worker.lifecycle.recycling import Restart
 from echomq.runtime.active_jobs import ActiveJob
-from echomq.runtime.consumer.held_jobs import HeldJobs
+from echomq.runtime.consumer.held_jobs import HeldJobs, warn_not_handed_back
 
 
 class ProcessEnd:
@@ -72,20 +72,27 @@ class ProcessEnd:
     def now(self, why: str | None = None) -> NoReturn:
         """Hand back the held jobs and end the process. `why` is the reason for not waiting. Safe in any thread."""
         self._now.acquire()
-        groups = [] if self._held is None else self._held.groups()
-        held = [(group.queue, active) for group in groups for active in group.active]
+        held: list[tuple[str, ActiveJob]] = []
+        obstacles: dict[ActiveJob, str] = {}
+        if self._held is not None:
+            own_process.call_briefly(self._held.prepare)
+            held, obstacles = self._held.jobs(), self._held.obstacles
+        ready = [(queue, active) for queue, active in held if active not in obstacles]
 
         def write_log() -> None:
             if why is not None:
                 jobs = "and handing back the jobs that are still running" if held else "with no active jobs"
                 log.warning("%s; exiting %s, without waiting for %s", why, jobs, self._describe_unfinished())
             for queue, active in held:
-                self._job_log.told(queue, active, None)
+                if active in obstacles:
+                    warn_not_handed_back(queue, active, obstacles[active])
+                else:
+                    self._job_log.told(queue, active, None)
 
         own_process.call_briefly(write_log)
         if (restart := self._restart()) is not None:
             restart()
-        own_process.end_process(0, self._held.hand_back if self._held is not None and held else None)
+        own_process.end_process(0, partial(self._held.hand_back, ready) if self._held and ready else None)
 
     def _describe_unfinished(self) -> str:
         for stack in _stacks():
