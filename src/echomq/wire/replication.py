@@ -38,7 +38,7 @@ from echomq.wire.pipeline import PendingCall, Pipeline, S, outcome
 from echomq.wire.primary_changes import Primary
 from echomq.wire.resp import Answer, ErrorReply, pack, raw
 from echomq.wire.server_warnings import parse_info
-from echomq.wire.url import Target
+from echomq.wire.url import Service, Target
 
 _log: Final = logging.getLogger("echomq")
 
@@ -105,6 +105,7 @@ REPLICATED: Final = _REPEATED_BY_WORKERS | {
 """The scripts that wait for replicas. Lease and upkeep scripts don't, as their work is redone after a failover."""
 
 _WAIT_S: Final = 1.0
+_NEVER: Final = float("-inf")
 _WRITE: Final = "#!lua flags=allow-oom\nredis.call('SET', KEYS[1], '') return redis.call('DEL', KEYS[1])"
 
 
@@ -113,15 +114,17 @@ def _is_forbidden(answer: Answer) -> bool:
 
 
 class ReplicaState:
-    """What a process knows about one server's replicas."""
+    """What a process knows about the replicas of one server, or of one service of Sentinels."""
 
     seen: bool = False
     """Whether the server may ever have had a replica. If not, waiting would only delay the error."""
     warned: bool = False
     outage: Outage | None = None
+    asked_at: float = _NEVER
+    """When the oldest unanswered `WAIT` was sent. Its connection may have been lost in a failover."""
 
 
-_by_address: Final[dict[tuple[str, int], ReplicaState]] = {}
+_by_address: Final[dict[tuple[Service | str, int], ReplicaState]] = {}
 
 
 class UnconfirmedClaims(Claims, frozen=True):
@@ -135,12 +138,12 @@ class ReplicatedPipeline(Pipeline[S]):
         super().__init__()
         self._address = target.address
         self._options = options
-        self._state = _by_address.setdefault((target.address, options.replicas), ReplicaState())
+        self._state = _by_address.setdefault((target.service or target.address, options.replicas), ReplicaState())
         self._held: dict[PendingCall[S], tuple[Answer, float]] = {}
         """The calls whose replies are held back until replicas confirm them, each with its reply and its deadline."""
         self._write: PendingCall[S] | None = None
         self._wait: PendingCall[S] | None = None
-        self._wait_began = 0.0
+        self._wait_began = self._unconfirmed_since = 0.0
         self._left_before_wait = 0
         """How many unsent calls still go before the next `WAIT`. Newer ones don't, or it might never be sent."""
         self._needs_write = False
@@ -204,6 +207,10 @@ class ReplicatedPipeline(Pipeline[S]):
         seconds = min(_WAIT_S, (entry.timeout or self._options.call_timeout) / 2, *map(self._limit_s, claims))
         self._wait = self._append(raw("WAIT", self._options.replicas, max(1, int(seconds * 1_000))), entry)
         self._wait_began, self.full = time.monotonic(), True
+        # A send that is repeated after a failover has already waited, so it doesn't get its whole patience again.
+        asked_at = self._state.asked_at
+        may_be_repeat = self._wait_began - asked_at < self._options.longest_call_s
+        self._state.asked_at = self._unconfirmed_since = asked_at if may_be_repeat else self._wait_began
         return data + self._wait.packed
 
     def _append(self, call: Call[object], behind: PendingCall[S]) -> PendingCall[S]:
@@ -252,7 +259,7 @@ class ReplicatedPipeline(Pipeline[S]):
 
     def _on_wait(self, answer: Answer) -> list[PendingCall[S]]:
         """Handle the reply to `WAIT`, and return the held calls whose replies can now be released."""
-        self._wait = None
+        self._wait, self._state.asked_at = None, _NEVER
         if not self._held or (self._failed_writes and self._overdue is None):
             return []
         answer = self._overdue or answer
@@ -279,7 +286,7 @@ class ReplicatedPipeline(Pipeline[S]):
         """
         self._overdue = None
         outage = self._state.outage = self._state.outage or Outage()
-        outage.record_failure(self._wait_began)
+        outage.record_failure(self._unconfirmed_since)
         out_of_patience = outage.lasted_s() >= self._options.replica_wait_s
         for entry in tuple(self._held):
             if _name(entry) not in _CLAIMS and (out_of_patience or self._wait_expired(entry, answer)):
