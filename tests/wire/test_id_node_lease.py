@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import time
 from collections.abc import Callable, Iterator
@@ -102,16 +101,12 @@ def test_lost_lease_is_replaced_without_touching_the_new_holder(server: Server, 
     assert client.execute("GET", f"{{emq}}:node:{lost}") == b"somebody else"
 
 
-async def test_the_async_connector_renews_in_the_background(server: Server, client: RawClient) -> None:
+async def test_the_async_connector_renews_in_the_background(server: Server, client: RawClient, monkeypatch) -> None:
+    monkeypatch.setattr("echomq.wire.id_node_lease.NodeLease.wait_s", lambda _: 0)
     async with aconnect(server.url) as conn:
         lost = minter.node
         client.execute("DEL", f"{{emq}}:node:{lost}")
         make_due(conn)
-        assert conn._lease_task is not None
-        conn._lease_task.cancel()
-        await asyncio.wait([conn._lease_task])
-        assert conn._leased is not None
-        conn._lease_task = asyncio.create_task(conn._renew_node_lease(lease_of(conn), conn._leased))
         await until(lambda: leased(client))
         assert leased(client) == [minter.node]
 

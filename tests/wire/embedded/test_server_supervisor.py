@@ -103,6 +103,16 @@ def test_deleted_socket_is_recreated_on_next_use(home: Path, source: EmbeddedSou
     assert call(home, "PING") == b"PONG"
 
 
+def test_finished_work_does_not_stay_in_the_file_that_each_start_replays(home: Path, source: EmbeddedSource) -> None:
+    def stored_bytes() -> int:
+        return int(call(home, "INFO", "persistence").partition(b"aof_current_size:")[2].split()[0])
+
+    source.prepare()
+    for _ in range(10):
+        call(home, "SET", "key", "x" * 1_000_000)
+    wait_until(lambda: stored_bytes() < 5_000_000)
+
+
 def test_durable_option_switches_a_running_server_to_appendfsync_always(home: Path, source: EmbeddedSource) -> None:
     source.prepare()
     assert call(home, "CONFIG", "GET", "appendfsync")[1] == b"everysec"

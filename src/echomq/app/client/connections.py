@@ -21,6 +21,7 @@ from echomq.protocol.validation import name_of
 from echomq.wire import FENCE, AsyncConnector, Connector, ConnectorOptions, Wire, fork
 from echomq.wire.connector_options import check_patience
 from echomq.wire.connectors.blocking_connector import router_factory
+from echomq.wire.loop_lifetime import KeptByLoop, background_task
 from echomq.wire.native_or_script import check_wire
 from echomq.wire.outage import Reachability
 from echomq.wire.server_choice import ServerChoice
@@ -33,14 +34,19 @@ class _LoopConnector:
     """The connector of one event loop, closed at the latest when the loop ends.
 
     It lives in an async generator, because `asyncio.run` closes those on exit. Users thus need no explicit close.
+
+    The loop keeps this object for as long as `owner` exists, and the app refers to it only weakly. Otherwise Python
+    could never collect a loop that its program has dropped.
     """
 
-    def __init__(self, connector: AsyncConnector) -> None:
+    def __init__(self, connector: AsyncConnector, owner: object) -> None:
+        self.loop = asyncio.get_running_loop()
+        self._kept = KeptByLoop(weakref.WeakKeyDictionary({owner: self}))
         self._listener: AsyncConnector | None = None
         self.concurrent_sends: ConcurrentSends | None = None
         """None until the connector is open."""
         self._generator = self._keep_open(connector)
-        self._opening = asyncio.ensure_future(anext(self._generator))
+        self._opening = background_task(anext(self._generator))
         self._waiter: ResultWaiter | None = None
 
     async def get(self) -> AsyncConnector:
@@ -84,6 +90,7 @@ class _LoopConnector:
             await connector.open()
             yield connector
         finally:
+            self._kept.release()
             try:
                 if self._listener is not None:
                     await self._listener.close()
@@ -128,10 +135,8 @@ class Connections:
         self._attempt = _ConnectAttempt()
         self._blocking: Connector | None = None
         self._at_exit: weakref.finalize[[], Connections] | None = None
-        self._by_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _LoopConnector] = (
-            weakref.WeakKeyDictionary()
-        )
-        self._last_sends: ConcurrentSends | None = None
+        self._by_loop: weakref.WeakValueDictionary[int, _LoopConnector] = weakref.WeakValueDictionary()
+        """The async connectors, by the `id` of their loop."""
         self.loop_thread = LoopThread()
         """Runs coroutines for blocking callers."""
         on_fork(self, type(self).after_fork)
@@ -211,12 +216,8 @@ class Connections:
     def concurrent_sends(self) -> ConcurrentSends | None:
         """Return the running loop's send batcher, or None if the loop has no connector yet."""
         notice_fork()
-        loop = asyncio.get_running_loop()
-        sends = self._last_sends
-        if sends is None or sends.loop is not loop:
-            connector = self._by_loop.get(loop)
-            sends = self._last_sends = None if connector is None else connector.concurrent_sends
-        return sends
+        connector = self._by_loop.get(id(asyncio.get_running_loop()))
+        return None if connector is None else connector.concurrent_sends
 
     async def result_waiter(self) -> ResultWaiter:
         """Return the running loop's result waiter."""
@@ -238,15 +239,10 @@ class Connections:
     def _loop_connector(self) -> _LoopConnector:
         notice_fork()
         loop = asyncio.get_running_loop()
-        connector = self._by_loop.get(loop)
+        connector = self._by_loop.get(id(loop))
         if connector is None or connector.failed:
-            # Remove the connectors of closed loops. Weak keys alone never free them, because each connector refers to
-            # its loop.
-            for loop_ref in self._by_loop.keyrefs():
-                if (ended := loop_ref()) is not None and ended.is_closed():
-                    self._by_loop.pop(ended, None)
-            connector = self._by_loop[loop] = _LoopConnector(
-                AsyncConnector(self.server.source(), self.options(), reachability=self._reachability)
+            connector = self._by_loop[id(loop)] = _LoopConnector(
+                AsyncConnector(self.server.source(), self.options(), reachability=self._reachability), self
             )
         return connector
 
@@ -265,8 +261,7 @@ class Connections:
     async def aclose(self) -> None:
         """Close the running loop's connector and the blocking one."""
         notice_fork()
-        connector = self._by_loop.pop(asyncio.get_running_loop(), None)
-        self._last_sends = None
+        connector = self._by_loop.pop(id(asyncio.get_running_loop()), None)
         if connector is not None:
             await connector.close()
         await asyncio.to_thread(self.close)
@@ -274,12 +269,11 @@ class Connections:
     def close_everywhere(self) -> None:
         """Close all connectors, from any thread. Each async one closes when its loop next runs."""
         self.close()
-        connectors = tuple(self._by_loop.items())
+        connectors = tuple(self._by_loop.values())
         self._by_loop.clear()
-        self._last_sends = None
-        for loop, connector in connectors:
+        for connector in connectors:
             with contextlib.suppress(RuntimeError):  # the loop is closed, and so is its connector
-                loop.call_soon_threadsafe(_close_soon, connector)
+                connector.loop.call_soon_threadsafe(_close_soon, connector)
 
     def after_fork(self) -> None:
         """Forget the parent process's connectors after a fork.
@@ -288,7 +282,7 @@ class Connections:
         """
         fork.kept_from_finalizers.append(tuple(self._by_loop.values()))
         self._by_loop.clear()
-        self._blocking = self._last_sends = None
+        self._blocking = None
         self._attempt = _ConnectAttempt()  # a thread of the parent may have held the old lock
 
 

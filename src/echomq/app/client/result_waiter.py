@@ -22,6 +22,7 @@ from echomq.protocol.keys import keys
 from echomq.protocol.replies import State
 from echomq.protocol.verbs.results import MAX_IDS, JobStatus, ids_in, statuses
 from echomq.wire import AsyncConnector
+from echomq.wire.loop_lifetime import background_task
 from echomq.wire.subscriptions import AsyncSubscription
 
 log: Final = logging.getLogger("echomq")
@@ -103,7 +104,7 @@ class QueueWaiter:
         self._endless_waits = 0
         self._no_worker = NoWorkerWarning(queue)
         self._reader: asyncio.Task[None] | None = None
-        self._task = self._loop.create_task(self._run(), name=f"echomq {queue} results")
+        self._task = background_task(self._run(), name=f"echomq {queue} results")
         self._task.add_done_callback(self._on_task_done)
 
     async def wait(self, job_id: str, timeout_s: float | None) -> JobStatus:
@@ -149,7 +150,7 @@ class QueueWaiter:
     async def _run(self) -> None:
         messages = await self._subscribe()
         if messages is not None:
-            self._reader = self._loop.create_task(self._read(messages), name=f"echomq {self.queue} ended jobs")
+            self._reader = background_task(self._read(messages), name=f"echomq {self.queue} ended jobs")
         poll_at = self._loop.time() + POLL_S
         while True:
             now = self._loop.time()

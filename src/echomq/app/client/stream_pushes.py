@@ -17,6 +17,7 @@ from typing import Final
 from echomq.app.client.connections import Connections
 from echomq.protocol.errors import EchoMQError, ServerError
 from echomq.protocol.verbs import output
+from echomq.wire.loop_lifetime import background_task
 from echomq.wire.outage import is_outage
 
 _log: Final = logging.getLogger("echomq")
@@ -39,7 +40,7 @@ class PushReceiver:
         self._was_asked = True
         self._loop = asyncio.get_running_loop()
         self._idle_timer = self._loop.call_later(_IDLE_S, self._close_if_idle)
-        self._task = self._loop.create_task(self._run(), name=f"echomq {job_id} pushes")
+        self._task = background_task(self._run(), name=f"echomq {job_id} pushes")
 
     @property
     def is_usable(self) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractContextManager, suppress
 from time import monotonic
 from typing import Any, Final, Protocol, TypeAlias, TypeVar, cast
@@ -17,6 +17,7 @@ from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.connectors import host_addresses
 from echomq.wire.daemon_threads import start_call
 from echomq.wire.handshake import AskPassword, Handshake, Outcome, SendCommands, not_trusted, tls_advice
+from echomq.wire.loop_lifetime import background_task
 from echomq.wire.pipeline import PendingCall, Pipeline, lost, refusal, unreadable
 from echomq.wire.replication import ReplicatedPipeline
 from echomq.wire.resp import ErrorReply, pack
@@ -132,7 +133,8 @@ class AsyncConnection(asyncio.Protocol):
         try:
             with self._owner.looking_up():
                 lookup = call_in_thread(self._loop, lambda: host_addresses.resolve(self.target))
-                return await _with_timeout(timeout_s, lookup)
+                await _wait_or_cancel([lookup], timeout_s)
+                return lookup.result()
         except TimeoutError as error:
             raise ConnectError(
                 f"cannot connect to {self.target.address}: the DNS lookup of its name took over {timeout_s:g} s"
@@ -322,8 +324,8 @@ def call_in_thread(loop: asyncio.AbstractEventLoop, function: Callable[[], T]) -
     return asyncio.wrap_future(start_call(function), loop=loop)
 
 
-async def _with_timeout(seconds: float, work: Awaitable[T]) -> T:
-    task = asyncio.ensure_future(work)
+async def _with_timeout(seconds: float, work: Coroutine[Any, Any, T]) -> T:
+    task = background_task(work)
     await _wait_or_cancel([task], seconds)
     return task.result()
 
@@ -343,4 +345,5 @@ async def _wait_or_cancel(futures: Sequence[asyncio.Future[Any]], seconds: float
             silent = 0 if done else silent + 1
     finally:
         for future in futures:
-            future.cancel()
+            with suppress(RuntimeError):  # the loop was closed during the connect
+                future.cancel()

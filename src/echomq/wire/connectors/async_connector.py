@@ -17,6 +17,7 @@ from echomq.wire.calls import check_calls, check_command, not_a_call, run_plan
 from echomq.wire.connector_options import DEFAULT, ConnectorOptions, ConnectorOptionsDict, Timeout
 from echomq.wire.connectors.async_connection import AsyncCall, call_in_thread
 from echomq.wire.connectors.async_reconnect import Reconnector
+from echomq.wire.loop_lifetime import background_task
 from echomq.wire.outage import Reachability
 from echomq.wire.resp import raw
 from echomq.wire.server_choice import Source, may_block, resolve
@@ -34,7 +35,7 @@ class AsyncConnector:
     """A connection to one server or cluster for one event loop, opened by `open`, `async with` or the first call.
 
     `where` is a URL, a `Source`, or None for the embedded server; an invalid URL raises `InvalidInputError`. Every
-    connect checks the server's version fence (protocol §11), and a task renews the id node lease (§1).
+    connect checks the server's version fence (protocol §11), and a timer renews the id node lease (§1).
 
     It reconnects automatically after a lost connection, a change of event loop or a fork. A call that had been written
     when the connection died fails with `DisconnectedError(sent=True)` and is never repeated, unless it only reads. A
@@ -61,7 +62,7 @@ class AsyncConnector:
         self._reconnector: Reconnector | AsyncRouter | None = None
         self._lease: id_node_lease.NodeLease | None = None
         self._lease_task: asyncio.Task[None] | None = None
-        self._leased: asyncio.Future[None] | None = None
+        self._lease_timer: asyncio.TimerHandle | None = None
         self._closed = False
         on_fork(self, type(self).after_fork)
 
@@ -215,8 +216,8 @@ class AsyncConnector:
     async def open(self) -> None:
         """Connect now, trying once unless `patience` applies. Raises `ConnectError` or `FenceError` on failure."""
         await self._for_running_loop().open()
-        if self._leased is not None:
-            await asyncio.shield(self._leased)
+        if self._lease_task is not None and self._lease_timer is None:
+            await asyncio.wait([self._lease_task])
 
     async def close(self) -> None:
         """Stop accepting calls, wait up to `timeout` for outstanding replies, and close. Safe to call twice."""
@@ -240,6 +241,8 @@ class AsyncConnector:
 
     async def _finish(self, reconnector: Reconnector | AsyncRouter, lease: id_node_lease.NodeLease | None) -> None:
         await reconnector.finish()
+        if self._lease_timer is not None:
+            self._lease_timer.cancel()
         if self._lease_task is not None:
             self._lease_task.cancel()
             await asyncio.wait([self._lease_task])
@@ -262,7 +265,7 @@ class AsyncConnector:
                     )
                 reconnector.fail_all("the connector's event loop has stopped")
             self._loop = loop
-            self._lease_task = self._leased = None
+            self._lease_task = self._lease_timer = None
             reconnector = self._reconnector = Reconnector(
                 self._source, self._options, self._connected, self._reachability, self._found_cluster
             )
@@ -280,21 +283,18 @@ class AsyncConnector:
         if self._options.lease_node and self._lease_task is None:
             if self._lease is None:
                 self._lease = id_node_lease.join(target, self)
-            loop = asyncio.get_running_loop()
-            self._leased = loop.create_future()
-            self._lease_task = loop.create_task(self._renew_node_lease(self._lease, self._leased))
+            self._start_renewal(self._lease)
 
-    async def _renew_node_lease(self, lease: id_node_lease.NodeLease, leased: asyncio.Future[None]) -> None:
-        try:
-            while True:
-                if self._reconnector is not None and not self._reconnector.is_blocked:
-                    await self.run(lease.keep())
-                if not leased.done():
-                    leased.set_result(None)
-                await asyncio.sleep(max(1.0, lease.wait_s()))  # until the lease needs renewing
-        finally:
-            if not leased.done():
-                leased.set_result(None)
+    def _start_renewal(self, lease: id_node_lease.NodeLease) -> None:
+        self._lease_task = background_task(self._renew_node_lease(lease))
+
+    async def _renew_node_lease(self, lease: id_node_lease.NodeLease) -> None:
+        if self._reconnector is None:
+            return
+        if not self._reconnector.is_blocked:
+            await self.run(lease.keep())
+        # Use a timer, because a sleeping task would be left behind by a loop that is closed by hand.
+        self._lease_timer = asyncio.get_running_loop().call_later(max(1.0, lease.wait_s()), self._start_renewal, lease)
 
     async def __aenter__(self) -> AsyncConnector:
         await self.open()
@@ -309,8 +309,8 @@ class AsyncConnector:
         """Leave the connection to the parent. The child's first call opens a new one."""
         if self._reconnector is not None:
             self._reconnector.drop_after_fork()
-        fork.kept_from_finalizers.append((self._reconnector, self._loop, self._lease_task, self._leased))
-        self._reconnector = self._loop = self._lease_task = self._leased = self._lease = None
+        fork.kept_from_finalizers.append((self._reconnector, self._loop, self._lease_task, self._lease_timer))
+        self._reconnector = self._loop = self._lease_task = self._lease_timer = self._lease = None
 
 
 class _Opening:

@@ -40,6 +40,7 @@ from echomq.wire.connectors import host_addresses
 from echomq.wire.connectors.async_connection import AsyncCall, AsyncConnection, call_in_thread, fail, ignore_outcome
 from echomq.wire.connectors.blocking_connection import ask_once
 from echomq.wire.handshake import PERMANENT_ERRORS, ClusterFoundError, handshake
+from echomq.wire.loop_lifetime import background_task
 from echomq.wire.outage import SILENCE_CAUSE, Outage, Reachability
 from echomq.wire.pipeline import PendingCall, lost, refusal
 from echomq.wire.resp import pack, raw
@@ -360,7 +361,7 @@ class Reconnector:
     def opening(self, *, once: bool = False) -> asyncio.Task[EchoMQError | None]:
         """Return the task that connects (one attempt if `once`). Its result is the error that stopped it, if any."""
         if self._opening is None:
-            self._opening = self._loop.create_task(self._reopen(once=once))
+            self._opening = background_task(self._reopen(once=once), loop=self._loop)
             self._opening.add_done_callback(self._opened)
         return self._opening
 
@@ -540,7 +541,8 @@ class Reconnector:
     async def detach(self, inbox: MessageBuffer) -> None:
         """Unsubscribe from those of the buffer's channels that no other subscriber needs."""
         gone = self._channels.remove(inbox)
-        if self.connection is not None and not self.closed:
+        # The loop isn't running if Python is collecting a task that a closed or dropped loop has left behind.
+        if self.connection is not None and not self.closed and self._loop.is_running():
             timeout = self._options.call_timeout
             for name in gone:
                 with suppress(EchoMQError):

@@ -101,6 +101,7 @@ def server_arguments(home: str, socket: str, *, durable: bool, module: str = "")
         "appendonly": "yes",
         "appendfsync": "always" if durable else "everysec",
         "aof-load-truncated": "yes",
+        "auto-aof-rewrite-min-size": "8mb",  # each start replays the whole file, including the jobs that have finished
         # Store plain commands, which every supported server can load. A dump opens only on the same kind of server, in
         # the same or a newer version.
         "aof-use-rdb-preamble": "no",
