@@ -56,9 +56,10 @@ async def test_progress_recipe_shows_progress_and_then_the_report(recipe, server
     async with reports.mq.testing(server.url), browser_for(reports.app) as browser:
         assert "<form" in (await browser.get("/")).text
         address = (await browser.post("/")).headers["location"]
-        assert "<progress value=0>" in (await browser.get(address)).text
+        assert "number 1 in line.</p><progress value=0>" in (await browser.get(address)).text
         await reports.mq.drain(raise_errors=True)
         assert "<progress value=0.4>" in pages[10]
+        assert "in line" not in pages[10]
         assert (await browser.get(address)).text == "A report of 25 pages"
 
         reports.time = None

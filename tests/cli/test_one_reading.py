@@ -163,3 +163,16 @@ def test_invalid_stored_limits_are_reported_as_none_by_api_and_cli(mq: EchoMQ, s
     shop.raw.execute("HSET", shop.keys.meta, "concurrency", -1, "max", 5, "period_ms", 2**50)
     info, settings = mq.queue(shop.queue).info(), run_cli("set", shop.queue, "--json").json["settings"]
     assert (info.ceiling, info.rate, set(settings.values())) == (None, None, {None})
+
+
+def test_position_is_the_same_in_python_the_terminal_and_the_dashboard(mq, run_cli):
+    work = mq.job(name="work")(lambda: None)
+    in_lane = [work.options(lane="acme").enqueue() for _ in range(3)]
+    for job, position, words in (
+        (in_lane[2], 2, "2 ahead of it in its lane"),
+        (work.enqueue(), 0, "next among the jobs without a lane"),
+    ):
+        assert job.position() == run_cli("job", job.id, "--json").json["position"] == position
+        assert words in run_cli("job", job.id).out
+        assert words in page(mq, "job", queue=job.queue, id=job.id)
+    assert run_cli("job", work.after(60).enqueue().id, "--json").json["position"] is None

@@ -7,8 +7,12 @@ from typing import Any
 
 import pytest
 
-from echomq import EchoMQ, chain, previous
+from echomq import EchoMQ, chain, flow, jobs, previous, results
+from echomq.app.execution.child_results import ChildResults
+from echomq.app.payload.encoding import decode
 from echomq.errors import ServerFullError
+from echomq.protocol.keys import keys
+from echomq.runtime.outcomes import Bury
 from support.apps import burst
 from support.deployments.cluster import ClusterServers
 from support.servers import Server
@@ -118,3 +122,41 @@ def test_removal_covers_every_primary_of_a_cluster(run_cli: Any, cluster: Cluste
         assert run_cli(*REMOVE, queues[1], "--yes", "--url", cluster.url).lines == ["1 result removed"]
         assert [job.state() for job in sent] == ["completed", "absent", "completed"]
         assert run_cli(*REMOVE, "--yes", "--url", cluster.url).lines == ["2 results removed"]
+
+
+@pytest.mark.parametrize("result_ttl", [0, 3_600])
+def test_finished_flows_are_freed_and_a_late_notice_adds_nothing(run_cli, mq, server, queue, result_ttl):
+    work = mq.job(name="work", result_ttl=result_ttl, max_attempts=1)(lambda number: 1 // number)
+    far = mq.job(name="far", queue=f"{queue}-far")(lambda: None).queue
+    waiting = chain(work.s(1), work.after(days=1).s(previous())).enqueue().job
+    finished = flow(work.s(1), [work.options(queue=far, result_ttl=0).s(1), work.s(1)]).enqueue().job
+    child = mq.run(jobs.claim(far))
+    mq.run(jobs.complete(far, child.id, child.attempts, result=b"1"))
+    with server.client() as client:
+
+        def keys_of(job):
+            return set(client.execute("KEYS", f"{keys(queue).job(job.id)}*"))
+
+        (notice,) = client.execute("LRANGE", outbox := f"{keys(far).base}flow:outbox", 0, -1)
+        burst(mq, queues=[queue, far])
+        kept, count = keys_of(waiting), 3 if result_ttl else 1
+        assert keys_of(finished)
+        document = run_cli(*REMOVE, queue, "--yes", "--json").json
+        assert (document["matched"], document["jobs"]) == (count, count)
+        client.execute("RPUSH", outbox, notice)
+        burst(mq, queues=[queue, far])
+        assert (keys_of(finished), keys_of(waiting), client.execute("LLEN", outbox)) == (set(), kept, 0)
+    waiting.promote()
+    burst(mq)
+    assert waiting.state() in ("completed", "absent")
+
+
+def test_stalled_run_of_a_freed_parent_does_not_start_without_its_childrens_results(run_cli, mq, queue):
+    total, child = mq.job(name="total")(lambda numbers: 0), mq.job(name="child")(lambda: 1)
+    flow(total.s(results()), [child.s()]).enqueue()
+    for _ in ("child", "parent"):
+        claimed = mq.run(jobs.claim(queue))
+        mq.run(jobs.complete(queue, claimed.id, claimed.attempts, result=b"1"))
+    run_cli(*REMOVE, "--yes")
+    late_run = ChildResults(queue, claimed, total, decode(claimed.payload), pytest.fail)
+    assert isinstance(late_run.run_in_thread(lambda *_: "started"), Bury)

@@ -272,7 +272,7 @@ class Inspect:
 
     def _flow(self, job: Job[Any] | str) -> Plan[list[FlowPart]]:
         job_id = job.id if isinstance(job, Job) else job
-        queue = job.queue if isinstance(job, Job) and job.name else (yield from self._mq.queue_of(job_id))
+        queue = yield from job.internal_locate() if isinstance(job, Job) and job.name else self._mq.queue_of(job_id)
         return (yield from flow_picture(queue or self._mq.default_queue, job_id, self._mq.scope()))
 
     def _history(self, queue: str | None, names: Sequence[str], period: str, *, total: bool) -> Plan[list[JobHistory]]:

@@ -29,6 +29,7 @@ ON_CALLS: Final = {"delay apply_async": "send it with .enqueue()"}
 ON_HANDLES: Final = {
     "status get_status ready successful failed is_finished is_failed": "write job.state()",
     "wait get_result return_value": "write job.get(), or await job.result()",
+    "get_position": "write job.position()",
     "revoke abort": "write job.cancel()",
     "task_id job_id message_id": "write job.id",
     **{

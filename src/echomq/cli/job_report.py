@@ -14,6 +14,7 @@ from echomq.app.inspect.overview import envelope_of
 from echomq.app.inspect.timeline import RECORDED, SpanInfo
 from echomq.app.inspect.timeline_axis import Axis
 from echomq.app.inspect.values import as_json as inspected_json
+from echomq.app.inspect.waiting.row_words import position_words
 from echomq.app.payload.encoding import Envelope
 from echomq.cli import output
 from echomq.cli.job_rows import as_json, payload_json, payload_text, relative_time
@@ -156,6 +157,8 @@ def show_details(
         fields.append(("cause" if job.state is State.DEAD else "last failure", cut(info.cause, 400)))
     if info.why:
         fields.append(("why it waits", info.why))
+    if details.position is not None:
+        fields.append(("position", position_words(details.position, has_lane=bool(job.lane_id))))
     if job.lane_id:
         fields.append(("lane", job.lane_id if info.lane == job.lane_id else f"{info.lane} ({job.lane_id})"))
     fields += _times(details) + _kept_options(job)
@@ -307,6 +310,7 @@ def details_json(
     document: dict[str, object] = {
         **as_json(job, info, payload=payload),
         "now_ms": job.now_ms,
+        "position": details.position,
         "lock_ms": details.lock_ms,
         "held_by": info.worker if job.state is State.ACTIVE else None,
         "result_kept_ms": details.result_ms,

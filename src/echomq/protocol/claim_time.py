@@ -17,6 +17,11 @@ def for_put_off(call: Call[RetryReply | None], claimed_ms: int, *, refund: bool)
     return replace(call, args=(*call.args, claimed_ms, int(refund)))
 
 
+def for_snooze(call: Call[RetryReply | None], claimed_ms: int) -> Call[RetryReply | None]:
+    """Add the claim time to a `put_off` call for a run that has snoozed, and make the call clear the job's stalls."""
+    return replace(call, args=(*call.args, claimed_ms, 0, 1))
+
+
 def for_retry_in_order(call: Call[RetryReply], claimed_ms: int) -> Call[RetryReply]:
     """Add the claim time to a `jobs.retry` call that has `in_order`."""
     return replace(call, args=(*call.args[:-1], claimed_ms))

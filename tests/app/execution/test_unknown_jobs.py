@@ -209,7 +209,7 @@ def test_claims_from_earlier_resumes_do_not_use_up_unknown_patience(
         job = new.job(name="old")(lambda: current_job().sleep("nap", 3_600)).enqueue()
         stranger = new.job(name="stranger")(lambda: None).after(3_600).enqueue()
         for each in (job, stranger):
-            mq.connection().execute("HSET", keys(job.queue).job(each.id), "attempts", 1_000)
+            mq.connection().execute("HSET", keys(job.queue).job(each.id), "attempts", 1_000, "declined", "1000 0 0 ,")
         burst(new)
         mq.run(make_due(job.queue, 3_600_000))
         burst(mq)

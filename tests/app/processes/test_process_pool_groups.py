@@ -107,6 +107,18 @@ def test_subprocesses_are_killed_when_their_job_process_crashes(mq: EchoMQ, prog
     wait_until(lambda: not any(map(alive, children)), what="nothing is left of any")
 
 
+@pytest.mark.parametrize("program", ["preload"], indirect=True)
+def test_template_kills_the_subprocesses_of_a_crashed_job_process_without_the_workers_help(mq, program, tmp_path):
+    mq.job(name="starts")(lambda then: None).enqueue("returns").get()
+    ((child, job_process),) = noted(tmp_path / "started")
+    program.signal(signal.SIGSTOP)
+    try:
+        os.kill(job_process, signal.SIGKILL)
+        wait_until(lambda: not alive(child), what="the end of the subprocess")
+    finally:
+        program.signal(signal.SIGCONT)
+
+
 @pytest.mark.deadline(60)
 def test_subprocesses_of_an_idle_job_process_are_killed_when_the_worker_exits(
     mq: EchoMQ, queue: str, program: Process, tmp_path: Path

@@ -10,8 +10,10 @@ from typing import Any
 
 import pytest
 
+from echomq import mint
 from echomq.protocol.call import Call
 from echomq.protocol.errors import ConnectError, DisconnectedError, EchoMQError, FenceError
+from echomq.protocol.views import handle_view
 from echomq.wire import AsyncConnector, Connector, ConnectorOptions, aconnect, connect
 from echomq.wire.server_choice import FixedSource
 from echomq.wire.url import Target
@@ -129,6 +131,7 @@ async def test_writes_that_wait_for_a_scripts_first_call_fail_with_it_instead_of
     server, other = start_server(), f"{queue}-other"
     # The first call blocks, so the server neither runs nor answers the script's first call on this connection.
     calls = [park(other), count(queue, "first"), count(queue, "second"), count(other, "unrelated")]
+    calls.append(handle_view.progress(queue, mint()))
 
     def run_blocking() -> list[Any]:
         with connect(server.url, call_timeout=NEVER_S) as conn:
@@ -142,9 +145,9 @@ async def test_writes_that_wait_for_a_scripts_first_call_fail_with_it_instead_of
     with server.client() as client:
         await until(lambda: b"blocked_clients:1" in client.execute("INFO", "clients"))
         client.execute("CLIENT", "KILL", "TYPE", "normal")
-    _, first, second, unrelated = await running
+    _, first, second, unrelated, read = await running
     assert [isinstance(each, DisconnectedError) and each.sent for each in (first, second)] == [True, True]
-    assert unrelated == 1
+    assert (unrelated, read) == (1, None)
     assert counted(server, queue, ["first", "second"]) == {"first": 0, "second": 0}
 
 

@@ -20,6 +20,7 @@ from echomq.app.payload.signature import MismatchError
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import WireError
 from echomq.protocol.replies import Claimed
+from echomq.protocol.views import handle_view
 from echomq.runtime.active_jobs import set_started
 from echomq.runtime.cancellation import current
 from echomq.runtime.outcomes import Bury, Later, Outcome
@@ -82,6 +83,9 @@ class ChildResults:
 
     def _arguments(self) -> Plan[CallArguments]:
         children = yield from read_children(self._queue, self._claimed, self._job.mq.codecs)
+        if not children and not (yield handle_view.payload(self._queue, self._claimed.id)):
+            # A stalled run must not start with an empty list, after another run has finished the job.
+            raise ResultError("the job no longer exists, and its children's results have been deleted")
         arguments = with_results(self._envelope, children)
         if self._job.defaults.batching is not None:
             self._arguments_json = msgspec.json.encode(arguments)

@@ -17,7 +17,7 @@ from echomq.protocol.backoff import Exponential, delay_ms
 PATIENCE_S: Final = 300.0
 _BACKOFF: Final = Exponential(base=1_000, cap=60_000)
 _MAX_ATTEMPTS: Final = 1_000
-"""An unknown job is marked dead after this many claims.
+"""An unknown job is marked dead after this many declines in a row.
 
 The time limit alone is not enough, because a worker that restarts forgets when it first saw the job.
 """
@@ -50,8 +50,8 @@ class UnknownJobs:
     def wait_ms(self, job_id: str, attempts: int, last_run: int = 0) -> int | None:
         """Return how long to postpone the job, or None if it has waited long enough.
 
-        A job that resumes may live for months, so the limits on time and claims restart after each run. `last_run` is
-        the token of the job's last run, or of the last claim at which a live worker could have run it.
+        A job that resumes or snoozes may live for months, so the limits count only declines in a row. `last_run` is
+        the token of the last claim that did not decline the job, or at which a live worker could have run it.
         """
         if job_id in self._seen and last_run > self._seen[job_id][2]:
             del self._seen[job_id]

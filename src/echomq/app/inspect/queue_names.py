@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from math import inf
 from typing import Final, TypeAlias
 
 from echomq.app.payload.encoding import name_in
@@ -38,7 +39,7 @@ def all_queues(prefix: str = "", own: Sequence[str] = (), *, scan_all: bool = Fa
     return tuple(sorted(listed.keys() - gone))
 
 
-def some_listed(prefix: str, enough: int) -> Plan[tuple[str, ...]]:
+def some_listed(prefix: str, enough: float = inf) -> Plan[tuple[str, ...]]:
     """Return at least `enough` queue names from the index, if it has that many. The queues may no longer exist."""
     listed = yield from or_refusal(queue_index.entries(prefix, enough))
     return () if isinstance(listed, ServerError) else tuple(sorted(listed))
@@ -85,7 +86,8 @@ def queue_of_function(job_id: str, usual: str, is_function: Callable[[str], bool
     if (yield discovery.has_job(usual, job_id)):
         return usual
     prefix, own = scope
-    others = [queue for queue in (*own, *(yield from others_listed(prefix, own))) if queue != usual]
+    # Read only the index of queues. Web pages ask about jobs that are gone, which must not scan the server's keys.
+    others = [queue for queue in dict.fromkeys((*own, *(yield from some_listed(prefix)))) if queue != usual]
     for queue in (yield from queues_with(job_id, others)):
         payload: bytes = (yield handle_view.payload(queue, job_id)) or (yield handle_view.kept_payload(queue, job_id))
         if not payload or is_function(name_in(payload, len(payload)) or ""):

@@ -305,7 +305,7 @@ class Eager(Trial):
                 return b"0", ()
             case "memo fields":  # this call looks for gathered children, which don't exist in eager mode
                 return ()
-            case "pause lane for":
+            case "pause lane for" | "job position":
                 return None
             case "cancel job":
                 if job is None or job.ending is not _SNOOZED:

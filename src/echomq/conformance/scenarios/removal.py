@@ -55,7 +55,7 @@ def _purge_results(scene: ScenarioQueue) -> None:
     )
     complete_next()
     scene.run(result_purge.purge_results(scene.queue, [parent]))
-    scene.expect("the purged parent's copy of the result", scene.raw(*copy), b"!expired")
+    scene.expect("the purged parent's copy of the result", scene.raw(*copy), None)
 
 
 @scenario("dedup_release", "Removal keeps a deduplication key that belongs to another job.")

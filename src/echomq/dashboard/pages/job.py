@@ -10,7 +10,7 @@ from echomq.app.inspect.flow_picture import flow_picture, may_be_in_a_flow
 from echomq.app.inspect.jobs import JobInfo, info_of_details
 from echomq.app.inspect.queue_names import Scope
 from echomq.app.inspect.searching import own_ids
-from echomq.app.inspect.waiting.row_words import state_word
+from echomq.app.inspect.waiting.row_words import position_words, state_word
 from echomq.app.payload.return_values import generator_in
 from echomq.dashboard import flow_drawing, page_parts, timeline_drawing
 from echomq.dashboard.arguments import arguments, as_text, masked, result, yielded
@@ -64,7 +64,7 @@ def page(visit: Visit) -> Page:
         join(_buttons(visit, job, seen)),
         section("Flow", flow_drawing.drawing(visit, flow, job.id)) if flow else None,
         join(section(title, content) for title, content in sections.items() if content),
-        section("Job", _facts(visit, job)),
+        section("Job", _facts(visit, job, seen.position)),
     )
     return Page(page_parts.short(job.name or job.id), body, place="jobs", live=len(body.text) < 2 * LONG)
 
@@ -179,7 +179,7 @@ def _box(text: str) -> Html:
     return _box(cut(text, 500)) + _collapsed(f"All {len(text):,} characters", text)
 
 
-def _facts(visit: Visit, job: JobInfo) -> Html:
+def _facts(visit: Visit, job: JobInfo, position: int | None) -> Html:
     facts: dict[str, object] = {
         "Id": html("<code>{}</code>", job.id),
         "Own id": job.own_id and html("<code>{}</code>", job.own_id),
@@ -187,6 +187,7 @@ def _facts(visit: Visit, job: JobInfo) -> Html:
         "Queue": link(visit.url("queue-info", queue=job.queue), listed(job.queue)),
         "Lane": job.lane and link(visit.url("lanes", queue=job.queue, lane=job.lane), listed(job.lane)),
         "Priority": str(job.priority) if job.priority else None,
+        "Position": position is not None and position_words(position, has_lane=bool(job.lane)),
         "Scheduled for": moment(job.slot),
         "Sent": moment(job.enqueued),
         "Due": moment(job.due),

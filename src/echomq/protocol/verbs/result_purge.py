@@ -18,9 +18,19 @@ _PURGE_OWN_IDS: Final = script("purge_own_ids")
 
 
 def ids_with_results(queues: Collection[str]) -> Plan[list[tuple[str, str]]]:
-    """Return the queue and id of every job that has a result. No set lists these, so this scans the keyspace."""
-    found = yield from key_search.find(queues, "job:*:result")
-    return [(queue, name.split(b":")[-2].decode(errors="replace")) for queue, names in found.items() for name in names]
+    """Return the queue and id of every job that has a result, and of every finished parent that still has subkeys.
+
+    No set lists these, so this scans the keyspace.
+    """
+    found = yield from _ids_with(queues, "result")
+    parents = list((yield from _ids_with(queues, "dependencies")) - found)
+    rows = yield [Call("survey job", (keys(queue).job(id_),), (), as_int, command="EXISTS") for queue, id_ in parents]
+    return [*found, *(parent for parent, has_row in zip(parents, rows, strict=True) if has_row != 1)]
+
+
+def _ids_with(queues: Collection[str], subkey: str) -> Plan[set[tuple[str, str]]]:
+    found = yield from key_search.find(queues, f"job:*:{subkey}")
+    return {(queue, name.split(b":")[-2].decode(errors="replace")) for queue, names in found.items() for name in names}
 
 
 def purge(ids: Mapping[str, Sequence[str]]) -> Plan[int]:

@@ -1,4 +1,4 @@
-"""The reads behind a job handle: the state, the progress and the payload of one job."""
+"""The reads behind a job handle: the state, the position, the progress and the payload of one job."""
 
 from __future__ import annotations
 
@@ -6,17 +6,24 @@ from contextlib import suppress
 
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import State, as_bytes, as_list, as_text
+from echomq.protocol.replies import State, as_bytes, as_int, as_list, as_text
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job
 
 _STATE = script("state")
+_POSITION = script("view_position")
 
 
 def state(queue: str, job_id: str) -> Call[State]:
     """Like `metrics.state`, but `COMPLETED` while the job's result is kept."""
     row = keys(queue).job(check_job(job_id))
     return Call("job state", (row, keys(queue).subkey(job_id, "result")), (job_id,), _state, _STATE, subject=job_id)
+
+
+def position(queue: str, job_id: str) -> Call[int | None]:
+    """Return how many pending jobs of a job's lane come before it, or None if the job is not among them."""
+    row = keys(queue).job(check_job(job_id))
+    return Call("job position", (row,), (job_id,), _position, _POSITION, subject=job_id)
 
 
 def progress(queue: str, job_id: str) -> Call[float | str | None]:
@@ -51,6 +58,10 @@ def progress_value(text: str | None, *, number: bool) -> float | str | None:
 
 def _state(reply: Reply) -> State:
     return State(as_text(reply))
+
+
+def _position(reply: Reply) -> int | None:
+    return None if reply is None else as_int(reply)
 
 
 def _progress(reply: Reply) -> float | str | None:

@@ -83,6 +83,8 @@ class JobDetails:
     ignored: Children
     memo_fields: tuple[str, ...]
     """The names of the memo's fields, which are not in `row`. `memo_view` reads their values."""
+    position: int | None = None
+    """How many pending jobs of the job's lane come before it."""
 
     @property
     def payload(self) -> Field | None:
@@ -134,7 +136,7 @@ def _failed_step(text: str) -> FailedStep:
 
 def _details(queue: str, job_id: str, reply: Reply) -> JobDetails:
     now_ms, place, at, lock, kept, size, result, outstanding, items, log_lines, logs, *more = as_list(reply)
-    processed, failed, ignored, memo_fields, options = more
+    processed, failed, ignored, memo_fields, options, position = more
     state, row = State(text_of(place)), _row(as_list(items))
     if state is State.ABSENT and _ttl(kept) is not None:
         state = State.COMPLETED
@@ -155,6 +157,7 @@ def _details(queue: str, job_id: str, reply: Reply) -> JobDetails:
         failed=_children(failed),
         ignored=_children(ignored),
         memo_fields=tuple(text_of(field) for field in as_list(memo_fields)),
+        position=None if position is None else as_int(position),
     )
 
 

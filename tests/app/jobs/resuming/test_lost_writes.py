@@ -99,14 +99,19 @@ def test_step_does_not_start_once_the_run_has_learnt_of_the_loss(mq, lost_once, 
     assert [message for message in caplog.messages if job.id in message and "failover" in message]
 
 
-def test_step_is_not_recorded_after_a_lost_save_of_an_older_cursor(mq, raw, lost_once):
+@pytest.mark.parametrize("row_shrinks", [False, True])
+def test_step_is_not_recorded_after_a_lost_save_of_an_older_cursor(mq, raw, lost_once, row_shrinks):
     found_at_start = []
 
     @mq.job(name="work", max_attempts=1)
     def work() -> None:
         done = current_job().cursor("row", 0)
         found_at_start.append((done.value, entries(job)))
-        done.save(1)
+        current_job().progress(0.5)
+        for _ in range(3):  # the first save also adds other fields to the row
+            done.save(1)
+        if row_shrinks:
+            current_job().progress("text")
         saved_ms = raw.now_ms()
         wait_until(lambda: raw.now_ms() > saved_ms)
         with lost_once():
@@ -212,6 +217,26 @@ def test_last_write_is_the_one_that_reached_the_server_last_even_if_it_is_repeat
         assert state.last_write.entry == "step:b"
 
 
+def test_save_is_accepted_when_it_is_repeated_after_a_lost_reply(mq, raw, queue):
+    job = mq.job(name="work")(lambda: None).enqueue()
+    claimed = mq.run(jobs.claim(queue, lease_ms=HOUR_MS))
+    load = mq.run(memo.load(queue, job.id, 1, claimed.payload))[2]
+    first = mq.run(memo.put(queue, job.id, 1, "cursor:row", b"1", max_bytes=9, after=load))
+    wait_until(lambda: raw.now_ms() > first.at_ms)
+    after_first = memo.LastWrite(load.load, "cursor:row", str(first.at_ms))
+    for _ in ("its reply is lost", "repeated"):
+        assert (
+            mq.run(memo.put(queue, job.id, 1, "cursor:row", b"2", max_bytes=9, after=after_first)).at_ms > first.at_ms
+        )
+
+
+def test_second_save_of_a_cursor_becomes_the_last_write_even_in_the_millisecond_of_a_step():
+    state = MemoState("job", 0)
+    for entry, position, at_ms in (("cursor:row", 7, 100), ("step:a", 8, 200), ("cursor:row", 8, 200)):
+        state.note_write(entry, memo.Recorded(state.standing, False, position, at_ms))
+    assert state.last_write[1:] == ("cursor:row", "200")
+
+
 def test_concurrent_steps_and_saves_are_not_mistaken_for_lost_writes(mq):
     @mq.job(name="work", max_attempts=1)
     def work() -> bytes:
@@ -256,6 +281,22 @@ def test_gather_sends_again_only_the_children_that_the_server_has_lost(mq, raw, 
     assert [record for record in caplog.messages if job.id in record and "1 child" in record and "pages" in record]
 
 
+def test_gather_sends_a_lost_child_again_although_the_user_may_not_read_another_queue(start_server):
+    server = start_server()
+    with server.client() as raw, EchoMQ(server.url) as stranger:
+        stranger.remote("other", queue="private").enqueue()
+        raw.execute("ACL", "SETUSER", "ann", "on", ">pw", "~emq:{default}:*", "~emq:{far}:*", "~{emq}:*", "&*", "+@all")
+        with EchoMQ(f"unix://ann:pw@{server.socket_path}") as mq:
+            page = mq.job(name="page", queue="far")(lambda: 7)
+            report = mq.job(name="report", max_attempts=1)(lambda: current_job().gather("pages", [page.s()]))
+            before_children, job = Snapshot(raw, "far"), report.enqueue()
+            burst(mq, queues=["default"])
+            before_children.restore(raw)
+            mq.run(make_due("default", HOUR_MS))
+            burst(mq, queues=["default"])
+            assert (job.state(), raw.execute("ZCARD", keys("far").pending)) == (State.SCHEDULED, 1)
+
+
 def test_gather_does_not_send_a_child_again_whose_function_has_moved_to_another_queue(mq, queue):
     old, new = f"{queue}-other", queue
     deployed, ran = [old], []
@@ -291,6 +332,16 @@ def test_renewal_loses_a_job_whose_claim_is_gone_or_belongs_to_another_worker(mq
     assert mq.run(workers.keep_leases(queue, [(job.id, 1)])).lost == ()
     before_claim.restore(raw)
     assert renew("first") == ((job.id,), (job.id,))
+
+
+def test_retry_on_another_worker_keeps_its_lease_although_the_row_names_the_earlier_worker(mq, queue):
+    job = mq.job(name="work")(lambda: None).enqueue()
+    mq.run(record_run_info(queue, "first", [RunNote(mq.run(jobs.claim(queue, lease_ms=HOUR_MS)), 0)])[0])
+    mq.run(jobs.retry(queue, job.id, 1, delay_ms=0, max_attempts=9, error="failed"))
+    mq.run(jobs.promote(queue))
+    mq.run(jobs.claim(queue, lease_ms=HOUR_MS))
+    assert row(job)["started"].endswith(b" first")
+    assert mq.run(workers.as_worker(workers.keep_leases(queue, [(job.id, 2)], lease_ms=HOUR_MS), "second")).lost == ()
 
 
 @pytest.mark.parametrize("ending", ["returns", "raises"])

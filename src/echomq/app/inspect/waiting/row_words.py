@@ -55,3 +55,9 @@ def short_why(job: JobView, why: Explanation) -> Explanation:
     elif job.hours and not job.behind:
         reasons.insert(0, Reason(hours_wait_words(job.hours)))
     return Explanation(tuple(reasons))
+
+
+def position_words(position: int, *, has_lane: bool) -> str:
+    """Describe how many jobs of its lane are ahead of a job."""
+    place = "in its lane" if has_lane else "among the jobs without a lane"
+    return f"{position:,} ahead of it {place}" if position else f"next {place}"

@@ -74,7 +74,7 @@ class MemoState:
         """The token of the claim under which the memo was loaded. None until the memo is loaded."""
         self.last_write = memo.NO_WRITE
         """The run's latest write to the memo, in the server's order."""
-        self._last_position = 0
+        self._last_position = self._last_at_ms = 0
         self._noting_write = threading.Lock()
         self.standing = memo.Standing(0, False, "")
         self.asked_at = 0.0
@@ -121,9 +121,11 @@ class MemoState:
         """Make a write the run's last one, unless a concurrent write has reached the server after it."""
         at_ms = str(recorded.at_ms) if entry.startswith("cursor:") else ""
         with self._noting_write:
-            if recorded.position >= self._last_position:
+            # The position falls if the job's row loses a field, as it can with `progress`. So compare the times too.
+            is_newer = recorded.at_ms > self._last_at_ms and not recorded.was_there
+            if is_newer or recorded.position >= self._last_position:
                 self.last_write = memo.LastWrite(self.last_write.load, entry, at_ms)
-                self._last_position = recorded.position
+                self._last_position, self._last_at_ms = recorded.position, recorded.at_ms
 
     def step_so_far(self, entry: str) -> FailedStep:
         """Return a `FailedStep` with a step's name, start time and duration so far."""

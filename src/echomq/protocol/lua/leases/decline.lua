@@ -12,8 +12,10 @@
 local MAX_DELAY_MS, NOTICE_MS = 300000, 250
 local id, token, digest, spacing = ARGV[1], ARGV[2], ARGV[6], tonumber(ARGV[7])
 local row = read_row(id, 'declined', 'priority', 'group', 'due_ms') or {}
-local runnable_at, digests = string.match(row[1] or '', '^%d+ %d+ (%d+) ([%x,]*)$')
-runnable_at, digests = spacing > 0 and token or runnable_at or '0', digests or ''
+local declined_at, runnable_at, digests = string.match(row[1] or '', '^(%d+) %d+ (%d+) ([%x,]*)$')
+-- Only declines in a row count towards the limits.
+if tonumber(declined_at or '') ~= token - 1 then runnable_at = string.format('%.0f', token - 1) end
+runnable_at, digests = spacing > 0 and token or runnable_at, digests or ''
 -- The list's name has every digest that has declined the job, so two versions never pass a bad job back and forth.
 if not string.find(digests, digest, 1, true) then digests = digests .. digest .. ',' end
 local list = digests .. ':' .. ARGV[5]

@@ -9,10 +9,11 @@
 --   for none; the result's size in bytes; the result; the number of outstanding children or nil; the row, as a list of
 --   field, size in bytes, value ...; the number of log lines; a list of the last lines; for each of processed, failed
 --   and unsuccessful, a list of count, child, value ...; the memo's field names, without the values, which may be too
---   large; the job's stored options as a JSON object, or nil
+--   large; the job's stored options as a JSON object, or nil; its position in its lane, or nil
 -- @include now
 -- @include describe_job
 -- @include values_key
+-- @include position
 local id, cap = ARGV[1], tonumber(ARGV[2])
 local row = read_row(id, 'state', 'group')
 local state, at = 'absent', ''
@@ -47,4 +48,5 @@ for _, kind in ipairs({ 'processed', 'failed', 'unsuccessful' }) do
   out[#out + 1] = each
 end
 out[#out + 1], out[#out + 2] = memo, options or false
+out[#out + 1] = state == 'pending' and position_of(id, row[2])
 return out
