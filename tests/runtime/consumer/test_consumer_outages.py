@@ -248,3 +248,24 @@ async def test_pump_and_stalled_sweep_survive_a_server_restart(start_server, que
         server.start()
         await pump.beats.next(2)
         await sweep.beats.next(2)
+
+
+async def test_stop_does_not_wait_for_a_call_that_waits_for_a_connection(start_server, queue, monkeypatch, caplog):
+    monkeypatch.setattr("echomq.runtime.consumer.shutdown.SIGN_OFF_S", 0.05)
+    server = start_server()
+
+    async def fail(job: Claimed) -> Retry:
+        server.freeze()
+        return Retry("failed")
+
+    with ConsumerScene(server, queue) as scene:
+        scene.dial = ConnectionFactory(f"{server.url}?call_timeout=600", timeout=600)
+        scene.enqueue()
+        checking, check = asyncio.Event(), Settler.check_unanswered
+        monkeypatch.setattr(Settler, "check_unanswered", lambda *args: checking.set() or check(*args))
+        async with scene.consuming(fail, beat_ms=MINUTE) as consumer:
+            consumer._backoff = Fixed(1)
+            await until(lambda: consumer._settler.settling)
+            server.kill9()
+            await checking.wait()
+    assert "could not record the outcome of 1 job" in caplog.text
