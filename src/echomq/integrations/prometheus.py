@@ -12,13 +12,13 @@ from echomq.app.client.client import Client
 from echomq.app.inspect.health import QueueProblem, problems
 from echomq.app.inspect.overview import QueueOverview
 from echomq.app.inspect.queue_names import all_queues
+from echomq.app.inspect.queue_primaries import queues_by_primary
 from echomq.app.inspect.queues import explained, overviews
 from echomq.app.inspect.refused_writes import refusals
 from echomq.app.inspect.server_memory import MemoryUse, any_is_full, memory_by_primary
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.integrations.extras import needs
 from echomq.protocol.call import Plan
-from echomq.protocol.cluster_nodes import queues_by_primary
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
 from echomq.protocol.verbs import history

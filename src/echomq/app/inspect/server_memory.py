@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from echomq.app.inspect.queue_primaries import queues_by_primary
 from echomq.protocol.call import Call, Plan
-from echomq.protocol.cluster_nodes import primaries, primaries_by_address, queues_by_primary
+from echomq.protocol.cluster_nodes import primaries, primaries_by_address
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
 from echomq.protocol.keys import keys

@@ -101,12 +101,12 @@ def health(
       echomq health --url valkey://localhost:6379/0 --json
     """
     from echomq.app.inspect import server_memory
+    from echomq.app.inspect.queue_primaries import queues_by_primary
     from echomq.app.inspect.queues import overviews
     from echomq.app.inspect.refused_writes import refusals
     from echomq.app.inspect.waiting.why import SERVER_FULL
     from echomq.cli import output, queue_rows
     from echomq.cli.local_health import local_workers
-    from echomq.protocol.cluster_nodes import queues_by_primary
 
     live_ms, late_ms = round(silence * 1_000), round(late * 1_000)
     with connected(url, fence, wire) as conn:
