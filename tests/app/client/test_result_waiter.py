@@ -238,8 +238,8 @@ async def test_the_subscription_ends_when_nobody_waits_for_a_while(
 async def test_ten_thousand_finished_waits_leak_no_state_or_futures(mq: EchoMQ, queue: str) -> None:
     job = await number(mq).aenqueue(1)
     await finish(mq, queue, job)
-    handles = [number(mq).handle(job.id) for _ in range(10_000)]
-    assert await asyncio.gather(*[each.result(SOON) for each in handles]) == [1] * 10_000
+    handles = list(map(number(mq).handle, [job.id] * 10_100))  # more than a connection's `max_pending`
+    assert await asyncio.gather(*[each.result(SOON) for each in handles]) == [1] * 10_100
     hub = await mq.backend.connections.result_waiter()
     assert [each._waits for each in hub._queues.values()] == [{}]
     assert [each._due for each in hub._queues.values()] == [{}]
@@ -275,7 +275,7 @@ def test_threads_share_one_connection_and_one_thread(mq: EchoMQ, queue: str, ser
         thread.start()
     while not listeners(server, queue):
         time.sleep(0.005)
-    assert len(set(threading.enumerate()) - before) <= len(threads) + 1
+    wait_until(lambda: len(set(threading.enumerate()) - before) <= len(threads) + 1)
     assert listeners(server, queue) == 1
     for claimed in mq.run(jobs.claim_many(queue, 20)).jobs:
         mq.run(jobs.complete(queue, claimed.id, claimed.attempts, result=b"3", result_ttl_ms=HOUR_MS))

@@ -97,7 +97,7 @@ async def test_consumer_retry_delay_does_not_grow_during_an_outage(
 async def test_worker_with_many_queues_logs_that_the_server_is_back(start_server, caplog):
     caplog.set_level("INFO", "echomq")
     server = start_server()
-    mq = EchoMQ(f"{server.url}?call_timeout=0.5", queues=[f"q{n}" for n in range(9)])
+    mq = EchoMQ(f"{server.url}?call_timeout=0.5&connect_timeout=1", queues=[f"q{n}" for n in range(9)])
     mq.job(name="hello")(lambda: None)
     async with mq, serving(mq):
         await until(lambda: "serving" in caplog.text)
