@@ -6,7 +6,9 @@ from unittest.mock import create_autospec
 
 import pytest
 
-from echomq import EchoMQ, mint
+from echomq import EchoMQ, Retry, Worker, current_job, mint
+from echomq.errors import EchoMQError
+from support.apps import burst
 
 
 def test_celery_style_names_and_options_raise_with_the_echomq_equivalent() -> None:
@@ -14,6 +16,9 @@ def test_celery_style_names_and_options_raise_with_the_echomq_equivalent() -> No
     send = mq.job(name="send")(lambda: None)
     for thing, name, way in (
         (mq, "task", "@mq.job"),
+        (mq, "control", "cancel"),
+        (mq, "Task", "middleware"),
+        (send, "apply_async_on_commit", "transaction.on_commit"),
         (send, "delay", "enqueue"),
         (send.after(1), "apply_async", "enqueue"),
         (send, "delay_on_commit", "transaction.on_commit"),
@@ -43,3 +48,73 @@ def test_user_code_can_still_define_task_and_delay_attributes() -> None:
     assert create_autospec(EchoMQ).job
     send.delay = send.enqueue
     assert (Mine().task, Mine.task, send.delay) == ("mine", "mine", send.enqueue)
+
+
+ADVICE = {
+    "max_retries max_tries retry_kwargs": "max_attempts.*backoff",
+    "retry_backoff retry_jitter retry_backoff_max": "Jitter",
+    "min_backoff max_backoff": "Exponential",
+    "throws dont_autoretry_for": "discard_on",
+    "retry_when": "Retry or Discard",
+    "ttl max_age _expires": "use expires",
+    "failure_ttl": "--keep-dead-for",
+    "result_expires": "use result_ttl",
+    "at_front": "priority=1",
+    "depends_on": "chain",
+    "task_id job_id _job_id": "own_id=",
+    "queue_name _queue_name task_routes": "queue=",
+    "headers": "use meta",
+    "link": "use on_success",
+    "link_error": "use on_dead",
+    "timezone": "use tz",
+    "include": "imports=",
+    "broker": "one URL",
+}
+
+
+@pytest.mark.parametrize("keywords", ADVICE)
+def test_option_of_another_queue_gets_its_advice_wherever_it_is_passed(keywords):
+    mq = EchoMQ()
+    send = mq.job(name="send")(lambda: None)
+    for keyword in keywords.split():
+        for call in (mq.job, send.options, EchoMQ, lambda **options: Worker(mq, **options)):
+            with pytest.raises(TypeError, match=f"'{keyword}'; (?!did you mean|valid keywords).*{ADVICE[keywords]}"):
+                call(**{keyword: 1})
+
+
+def test_only_a_typo_gets_a_suggestion():
+    mq = EchoMQ()
+    for keyword in ("retry_policy", "on_retry", "on_stopped", "result_extended", "own_id"):
+        with pytest.raises(TypeError, match="valid keywords are"):
+            mq.job(**{keyword: 1})
+    with pytest.raises(TypeError, match="did you mean max_attempts"):
+        mq.job(max_atempts=1)
+
+
+def test_other_habits_get_their_remedy():
+    mq = EchoMQ()
+    mq.job(name="send")(lambda: None)
+    for habit, remedy in (
+        (lambda: mq.job(timeout=-1), "math.inf"),
+        (lambda: mq.job(result_ttl=-1), "math.inf"),
+        (lambda: mq.job("default"), "queue='default'"),
+        (lambda: Retry(countdown=5), "seconds="),
+        (lambda: Retry(max=3), "max_attempts=.*backoff="),
+        (lambda: Worker(mq, queues=["tenant-*"]), "lanes"),
+        (current_job, "catch echomq.errors.InvalidInputError"),
+    ):
+        with pytest.raises((TypeError, EchoMQError), match=remedy):
+            habit()
+
+
+@pytest.mark.parametrize("backoff_of_app", [None, 1])
+def test_worker_logs_one_line_for_its_jobs_with_max_attempts_and_no_backoff(server, queue, caplog, backoff_of_app):
+    caplog.set_level("INFO", "echomq")
+    with EchoMQ(server.url, default_queue=queue, backoff=backoff_of_app) as mq:
+        for options in ({}, {"max_attempts": 1}, {"max_attempts": 4, "backoff": 1}, {"max_attempts": 4, "queue": "x"}):
+            mq.job(name=f"quiet{len(mq.jobs)}", **options)(lambda: None)
+        for name in "abcde":
+            mq.job(name=name, max_attempts=4)(lambda: None)
+        burst(mq, queues=[queue])
+    lines = [line for line in caplog.messages if "without backoff" in line]
+    assert ["for a, b, c and 2 more," in line for line in lines] == ([] if backoff_of_app else [True])

@@ -61,3 +61,10 @@ def test_missing_command_prints_help_and_exits_2(argv: tuple[str, ...], run_cli:
     done = run_cli(*argv)
     assert (done.code, done.out) == (2, "")
     assert "Examples:" in done.err
+
+
+@pytest.mark.parametrize(
+    ("option", "advice"), [("--watch", "--reload"), ("--max-tasks-per-child", "--max-jobs"), ("-A", "--app")]
+)
+def test_option_of_another_queues_worker_gets_its_equivalent(run_cli, option, advice):
+    assert f"has no option '{option}'; use {advice}" in run_cli("worker", "tasks:mq", option).err

@@ -26,7 +26,7 @@ def charge(context, order_id):
             mail.using(run_after=timezone.now() + timedelta(days=3), priority=-10).enqueue(order_id, "How was it?")
 
 
-@task(queue_name="mail", max_attempts=5)
+@task(queue_name="mail", max_attempts=5, backoff=60)
 async def mail(order_id, subject):
     order = await Order.objects.aget(pk=order_id)
     print(f"To {order.email}: {subject}", flush=True)

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from difflib import get_close_matches
+from functools import wraps
+from inspect import signature
+from typing import TypeVar, cast
 
 from echomq.app.migration_hints import keyword_advice
 from echomq.identity.text import MAX_CHARS, printable
+
+F = TypeVar("F", bound=Callable[..., None])
 
 
 def nearest(name: str, known: Iterable[str]) -> str:
@@ -25,10 +30,30 @@ def check_keywords(
     """
     for keyword in given:
         if keyword not in known:
-            near = get_close_matches(keyword[:MAX_CHARS], known, n=1)
+            # Job and send options have many lookalikes in other queue libraries, so only a typo gets a suggestion.
+            are_options = "max_attempts" in known
+            near = get_close_matches(keyword[:MAX_CHARS], known, n=1, cutoff=0.78 if are_options else 0.6)
             hint = f"did you mean {near[0]}?" if near else f"valid keywords are {', '.join(known)}"
-            hint = (hints or {}).get(keyword, hint)
-            # If these are job or send options, the unknown keyword may come from another queue library.
-            if "max_attempts" in known:
+            if are_options:
                 hint = keyword_advice(keyword) or hint
-            raise TypeError(f"{what}() got an unexpected keyword argument {keyword!r:.200}; {hint}")
+            raise _unexpected(what, keyword, (hints or {}).get(keyword, hint))
+
+
+def with_keyword_advice(init: F) -> F:
+    """Decorate an `__init__`, so that another queue library's keyword raises with advice, and not Python's guess."""
+
+    @wraps(init)
+    def checked(self: object, /, *args: object, **kwargs: object) -> None:
+        try:
+            init(self, *args, **kwargs)
+        except TypeError:
+            for keyword in kwargs:
+                if keyword not in signature(init).parameters and (advice := keyword_advice(keyword)):
+                    raise _unexpected(type(self).__name__, keyword, advice) from None
+            raise
+
+    return cast("F", checked)
+
+
+def _unexpected(what: str, keyword: str, hint: str) -> TypeError:
+    return TypeError(f"{what}() got an unexpected keyword argument {keyword!r:.200}; {hint}")

@@ -5,10 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, cast
 
+_NO_TASK_CLASSES: Final = "there are no task classes: move the methods to a decorator below @mq.job, or to a middleware"
+
 ON_APPS: Final = {
     "task actor": "decorate the function with @mq.job",
     "enqueue enqueue_job send_task": "decorate the function with @mq.job, and call its enqueue(...)",
-    "AsyncResult fetch_job": "write mq.handle(job_id)",
+    "AsyncResult fetch_job": "write mq.handle(job_id), or for a task id mq.find(task_id, queue=...)",
+    "control": "to revoke, call cancel() on mq.handle(job_id) or mq.find(task_id, queue=...); to look, use mq.inspect",
+    "Task": _NO_TASK_CLASSES,
     "conf config_from_object": "pass settings to EchoMQ(...) and @mq.job(...)",
     "autodiscover_tasks": "import the modules that define the jobs",
     "add_periodic_task": "write @mq.job(schedule=Every(hours=1))",
@@ -19,11 +23,12 @@ ON_FUNCTIONS: Final = {
     "enqueue_in": "write .after(seconds).enqueue(...)",
     "enqueue_at": "write .at(when).enqueue(...)",
     "si signature message": "bind arguments with .s(...)",
-    "delay_on_commit": "write transaction.on_commit(job.s(...).enqueue)",
+    "delay_on_commit apply_async_on_commit": "write transaction.on_commit(job.s(...).enqueue)",
     "apply run": "call it like any function, or if it uses current_job(), send it inside `with mq.eager():`",
     "request": "call current_job() in the job",
     "retry": "raise Retry() in the job",
-    "AsyncResult": "write .handle(job_id)",
+    "update_state": "call current_job().progress(...) in the job",
+    "AsyncResult": "write .handle(job_id), or for a task id mq.find(task_id, queue=...)",
 }
 ON_CALLS: Final = {"delay apply_async": "send it with .enqueue()"}
 ON_HANDLES: Final = {
@@ -46,12 +51,20 @@ ON_SCHEDULES: Final = {
     "aenqueue": "start a schedule with await .aregister(...), which takes the job's arguments",
 }
 _KEYWORDS: Final = {
-    "max_retries retries retry max_tries": "use max_attempts, which counts the first attempt too",
+    "max_retries retries retry max_tries retry_kwargs": (
+        "use max_attempts, which counts the first attempt too, and backoff, as in @mq.job(max_attempts=4, backoff=180)"
+    ),
     "countdown delay _defer_by": "write .after(seconds).enqueue(...)",
     "eta _defer_until": "write .at(when).enqueue(...)",
     "bind": "call current_job() in the job",
     "autoretry_for": "write @mq.job(retry_on=...)",
-    "default_retry_delay retry_backoff min_backoff": "write @mq.job(backoff=seconds)",
+    "dont_autoretry_for throws": "to never retry these exceptions, write @mq.job(discard_on=...)",
+    "retry_when": "catch the error in the job, and raise Retry or Discard",
+    "default_retry_delay": "write @mq.job(backoff=seconds)",
+    "retry_backoff retry_backoff_max retry_jitter": (
+        "write @mq.job(backoff=Jitter(Exponential(base, cap))), with two timedeltas"
+    ),
+    "min_backoff max_backoff": "write @mq.job(backoff=Exponential(base, cap)), with two timedeltas",
     "time_limit": (
         "write @mq.job(timeout=seconds, process=True), which kills the function; with cleanup=seconds and "
         "timeout_error=echomq.TimeLimitExceeded, it first gets that exception"
@@ -60,10 +73,28 @@ _KEYWORDS: Final = {
         "write @mq.job(timeout=seconds, process=True, cleanup=seconds, timeout_error=echomq.TimeLimitExceeded), which "
         "raises that exception in the function"
     ),
-    "base": "there are no task classes: move the methods to a decorator below @mq.job, or to a middleware",
-    "ignore_result store_results keep_result": "use result_ttl, in seconds; 0 keeps no result",
+    "base task_cls": _NO_TASK_CLASSES,
+    "ttl max_age _expires": "use expires, in seconds",
+    "failure_ttl": "limit the age of a queue's dead jobs with `echomq set QUEUE --keep-dead-for`",
+    "queue_name _queue_name task_routes routing_key": "write @mq.job(queue=...) or .options(queue=...)",
+    "task_id job_id _job_id": "write .options(own_id=...), and find the job with mq.find(own_id)",
+    "at_front": "write .options(priority=1)",
+    "headers": "use meta, which the job reads as current_job().meta",
+    "link": "use on_success, which takes a job",
+    "link_error": "use on_dead, which takes a job",
+    "depends_on": "send the jobs together, with chain(...) or flow(...)",
+    "ignore_result result_expires store_results keep_result": "use result_ttl, in seconds; 0 keeps no result",
     "acks_late": "remove it, because a job always stays on the server until it has finished",
     "rate_limit": "write lane='name', lane_rate='10/s' in @mq.job(...), which applies across all workers",
+}
+_SETTINGS: Final = {
+    "broker backend": "pass one URL, as in EchoMQ(url); that server keeps the results too",
+    "include": "write EchoMQ(imports=[...])",
+    "timezone": "use tz, in EchoMQ(...) or in a schedule",
+    "beat_schedule": "write @mq.job(schedule=Cron(...))",
+    "task_always_eager": "use mq.testing() or mq.eager()",
+    "visibility_timeout worker_prefetch_multiplier": "remove it, because workers manage that themselves",
+    "on_startup on_job_start after_job_end": "use @mq.lifespan, or a middleware",
 }
 _SEND_OPTIONS: Final = (
     "queue lane priority dedup id own_id max_attempts timeout expires during result_ttl meta on_success on_failure "
@@ -81,6 +112,11 @@ IN_DJANGO_CALLS: Final = {
     "priority": "write .using(priority=...).enqueue(...)",
 }
 """Like `IN_CALLS`, for a Django task."""
+IN_RETRY: Final = {
+    **dict.fromkeys(("countdown", "defer"), "write Retry(seconds=...)"),
+    **dict.fromkeys(("max", "max_retries", "interval"), "write @mq.job(max_attempts=..., backoff=...)"),
+}
+"""Advice for a keyword of `Retry(...)`."""
 
 
 class _Missing:
@@ -105,5 +141,5 @@ def advise_on(owner: type, advice: Mapping[str, str]) -> None:
 
 
 def keyword_advice(keyword: str) -> str | None:
-    """Return advice for a job or send option that belongs to another queue library, or None."""
-    return next((text for names, text in _KEYWORDS.items() if keyword in names.split()), None)
+    """Return advice for an option or a setting that belongs to another queue library, or None."""
+    return next((text for names, text in (_KEYWORDS | _SETTINGS).items() if keyword in names.split()), None)

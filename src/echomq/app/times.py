@@ -9,6 +9,7 @@ from numbers import Real
 from typing import Any, Final, Protocol, TypeAlias, TypedDict
 
 from echomq.app.did_you_mean import check_keywords
+from echomq.app.migration_hints import IN_RETRY
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.times import EPOCH, MS
 from echomq.protocol.validation import MAX_SPAN_MS
@@ -44,6 +45,7 @@ class SpanDict(TypedDict, total=False):
 _KEYWORDS: Final = tuple(SpanDict.__annotations__)
 _NO_PARTS: Final = SpanDict()
 _CALENDAR_UNITS: Final = {"month": "0 0 1 * *", "quarter": "0 0 1 */3 *", "year": "0 0 1 1 *"}
+_NO_LIMIT: Final = "for no limit, use math.inf"
 UNIT_HINTS: Final = {
     word: f'{unit}s differ in length: use cron("{line}") to run every {unit}, at(...) for a date, or days= for a fixed '
     "duration"
@@ -91,7 +93,7 @@ def _instant_hint(what: str, given: object) -> str:
 
 def duration(what: str, span: Seconds | None, parts: SpanDict = _NO_PARTS) -> timedelta:
     """Validate a duration given as seconds, a timedelta or keywords. The maximum is `MAX_SPAN_MS`."""
-    check_keywords(what, parts, _KEYWORDS, UNIT_HINTS)
+    check_keywords(what, parts, _KEYWORDS, (UNIT_HINTS | IN_RETRY) if what == "Retry" else UNIT_HINTS)
     if span is None:
         return _check_maximum(what, _sum_of(what, parts))
     if parts:
@@ -149,7 +151,11 @@ def wait_ms(what: str, span: Seconds | None, parts: SpanDict = _NO_PARTS) -> int
 
 def limit_ms(what: str, span: Seconds) -> int:
     """Convert a positive limit to ms, rounded up. `math.inf` gives the longest span."""
-    return MAX_SPAN_MS if span == math.inf else span_ms(what, _as_timedelta(what, span))
+    if span == math.inf:
+        return MAX_SPAN_MS
+    if (span := _as_timedelta(what, span)) <= _ZERO:
+        raise InvalidInputError(f"{what} needs a positive duration, not {_as_seconds(span)}; {_NO_LIMIT}")
+    return span_ms(what, span)
 
 
 def timeout_seconds(timeout: Seconds | None) -> float | None:
@@ -173,7 +179,8 @@ def nonnegative_ms(what: str, span: Seconds) -> int:
         return MAX_SPAN_MS
     span = _as_timedelta(what, span)
     if span < _ZERO:
-        raise InvalidInputError(f"{what} must be zero or more, not {_as_seconds(span)}")
+        advice = f"; {_NO_LIMIT}" if what == "result_ttl" else ""  # RQ writes -1 for that
+        raise InvalidInputError(f"{what} must be zero or more, not {_as_seconds(span)}{advice}")
     return _ceil_ms(_check_maximum(what, span))
 
 

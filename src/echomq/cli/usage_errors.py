@@ -20,6 +20,17 @@ _CHOICES: Final = re.compile(r"(['\"].*['\"]) is not one of ('[^']*'(?:, '[^']*'
 _NO_COMMAND: Final = re.compile(r"No such command '(.*?)'\.", re.DOTALL)
 _PASSWORD_OPTION: Final = re.compile(r"(?<=[?&_])password=[^&]+")
 _EXTRA: Final = re.compile(r"Got unexpected extra arguments?(?:\(s\))? \((.*)\)", re.DOTALL)
+_OTHER_WORKERS_OPTIONS: Final = {
+    "-Q": "use --queue, once for each queue",
+    "-n": "for a number of workers, use --processes",
+    **dict.fromkeys(("-t", "--threads"), "use --concurrency"),
+    "--max-tasks-per-child": "use --max-jobs",
+    "--max-memory-per-child": "use --max-rss with a unit, as in 200M",
+    **dict.fromkeys(("-B", "--beat", "--with-scheduler"), "remove it, because every worker runs schedules"),
+    "--watch": "use --reload",
+    "--check": "run echomq health --here",
+}
+"""Advice for the options that the workers of Celery, RQ, Dramatiq and arq have."""
 
 
 def sentence(error: Any) -> str:
@@ -41,18 +52,8 @@ def _describe(error: Any, message: str) -> str:
     if found := _EXTRA.match(message):
         takes = _arguments(context) or "no arguments"
         return f"unexpected argument {found[1]!r}: {command} takes {takes}; see {command} --help"
-    if option is not None and option[1:].isdigit():
-        return f"{command} has no option {option!r}; put -- before arguments that begin with a dash"
     if option is not None:
-        names = [
-            name
-            for candidate in context.command.params
-            if candidate.param_type_name == "option"
-            for name in spellings(candidate)
-        ]
-        close = [name for name in error.possibilities or () if name in (*names, "--help")]
-        near = ", ".join(map(repr, close)) or nearest(option, [*names, "--help"])
-        return f"{command} has no option {option!r}; nearest: {near}"
+        return f"{command} has no option {option!r}; {_suggest_option(option, error.possibilities or (), context)}"
     if param is None:
         return message.rstrip(".")
     name = _name(param)
@@ -63,6 +64,19 @@ def _describe(error: Any, message: str) -> str:
         near = nearest(found[1][1:-1], re.findall("'([^']*)'", found[2]))
         return f"{found[1]} is not a valid value for {name}; nearest: {near}"
     return f"{name} {detail}" if detail.startswith("must be ") else f"{name}: {detail}"
+
+
+def _suggest_option(option: str, possibilities: Sequence[str], context: Any) -> str:
+    if option[1:].isdigit():
+        return "put -- before arguments that begin with a dash"
+    if option == "-A":
+        return "use --app after the command's name, or set ECHOMQ_APP"
+    if context.info_name == "worker" and option in _OTHER_WORKERS_OPTIONS:
+        return _OTHER_WORKERS_OPTIONS[option]
+    options = [candidate for candidate in context.command.params if candidate.param_type_name == "option"]
+    names = [*(name for candidate in options for name in spellings(candidate)), "--help"]
+    close = ", ".join(repr(name) for name in possibilities if name in names)
+    return f"nearest: {close or nearest(option, names)}"
 
 
 def _suggest_command(word: str, context: Any) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import field, make_dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+from echomq.app.did_you_mean import with_keyword_advice
 from echomq.app.jobs.decorator_options import JobOptionsDict
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.migration_hints import IN_DJANGO_CALLS
@@ -32,6 +33,7 @@ else:
         slots=True,
         kw_only=True,
     )
+    _WithOptions.__init__ = with_keyword_advice(_WithOptions.__init__)
 
 
 class Task(_WithOptions):

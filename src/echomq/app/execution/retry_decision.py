@@ -6,6 +6,7 @@ The backoff policies, which compute the delays, are in protocol/backoff.py.
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterable
 from typing import Any, Final
 
 from echomq.app.jobs.decorator_options import BACKOFF_WITH_OWN_ATTEMPTS, attempts_allowed, default_backoff
@@ -105,4 +106,18 @@ def hint_at_short_backoff(job: JobFunction[..., Any]) -> None:
             type(policy).__name__,
             first_ms,
             first_ms,
+        )
+
+
+def hint_at_missing_backoff(jobs: Iterable[JobFunction[..., Any]]) -> None:
+    """Log one hint for all jobs whose `max_attempts` has turned the growing default delays off."""
+    names = [
+        job.name for job in jobs if job.defaults.backoff is BACKOFF_WITH_OWN_ATTEMPTS and job.defaults.max_attempts > 1
+    ]
+    if names:
+        log.info(
+            "retries will be only one second apart for %s%s, because max_attempts is set without backoff; to outlast "
+            "an outage, add backoff=[10, 60, 300], or write backoff=1 to keep this",
+            ", ".join(names[:3]),
+            f" and {len(names) - 3} more" if names[3:] else "",
         )

@@ -115,7 +115,11 @@ def send(
     ] = None,
     max_attempts: Annotated[
         int | None,
-        typer.Option(metavar="N", parser=integer(1), help="How many times the job may fail before it is dead."),
+        typer.Option(
+            metavar="N",
+            parser=integer(1),
+            help="How many times the job may fail before it is dead. Without a backoff, retries are a second apart.",
+        ),
     ] = None,
     timeout: Annotated[float | None, _span("The time limit for each attempt.", "--timeout")] = None,
     expires: Annotated[float | None, _span("How long after it is due the job may still start.", "--expires")] = None,

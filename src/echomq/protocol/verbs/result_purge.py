@@ -52,6 +52,11 @@ def purge_results(queue: str, ids: Sequence[str]) -> Call[int]:
     return Call("purge results", (keys(queue).completed,), tuple(ids), as_int, _PURGE_RESULTS, subject=queue)
 
 
+def forget(queue: str, job_id: str) -> Call[bool]:
+    """Like `purge_results`, for one job. Return whether anything was deleted."""
+    return Call("forget job", (keys(queue).completed,), (job_id,), bool, _PURGE_RESULTS, subject=job_id)
+
+
 def purge_own_ids(queue: str, own_ids: Sequence[str]) -> Call[int]:
     """Delete the keys of those of the own ids that are free, and return how many were deleted."""
     return Call("purge own ids", (keys(queue).completed,), tuple(own_ids), as_int, _PURGE_OWN_IDS, subject=queue)

@@ -75,6 +75,11 @@ def _check_former_queue(mq: App, queue: str, wanted: Iterable[object]) -> None:
     own = [name.removeprefix(prefix) for name in mq.queues]
     serves_known_queue = any(isinstance(name, str) and mq.queue_name(name) in mq.queues for name in wanted)
     if not serves_known_queue or get_close_matches(queue.removeprefix(prefix)[:MAX_CHARS], own, cutoff=0.7):
+        if "*" in queue:
+            raise InvalidInputError(
+                f"no job function of this app uses queue {queue!r}, and * is no wildcard here; instead of a queue for "
+                "each customer, use lanes in one queue, as in @mq.job(lane_by=...), or else list every queue"
+            )
         raise InvalidInputError(
             f"no job function of this app uses queue {queue!r} (did you mean {nearest(queue, mq.queues)}?); to serve "
             "it anyway, add it to EchoMQ(queues=[...])"

@@ -95,8 +95,9 @@ def _warn_of_threads() -> None:
     if names := [name for name in dict.fromkeys(names) if not _HARMLESS_THREADS.match(name)]:
         log.warning(
             "with --preload, forked processes lack the threads that the app's import has started: %s. If the import "
-            "has computed something with Polars or OpenMP (as in scikit-learn or LightGBM), jobs that use that library "
-            "will hang. Load data and models in a worker-scoped dependency, and start threads in a startup hook",
+            "has computed something with Polars or OpenMP (as in PyTorch, scikit-learn or LightGBM), jobs that use "
+            "that library will hang. Load data and models in a worker-scoped dependency, and start threads in a "
+            "startup hook",
             cut(", ".join(names), 500),
         )
 
