@@ -22,15 +22,19 @@ ON_FUNCTIONS: Final = {
     "apply_async send_with_options": "write .options(queue=...).after(seconds).enqueue(...), with the parts you need",
     "enqueue_in": "write .after(seconds).enqueue(...)",
     "enqueue_at": "write .at(when).enqueue(...)",
-    "si signature message": "bind arguments with .s(...)",
+    "si signature subtask message": "bind arguments with .s(...)",
     "delay_on_commit apply_async_on_commit": "write transaction.on_commit(job.s(...).enqueue)",
     "apply run": "call it like any function, or if it uses current_job(), send it inside `with mq.eager():`",
     "request": "call current_job() in the job",
     "retry": "raise Retry() in the job",
+    "map starmap chunks": "send many calls with mq.enqueue_many(...), or handle them together with @mq.batch",
     "update_state": "call current_job().progress(...) in the job",
     "AsyncResult": "write .handle(job_id), or for a task id mq.find(task_id, queue=...)",
 }
-ON_CALLS: Final = {"delay apply_async": "send it with .enqueue()"}
+ON_CALLS: Final = {
+    "delay apply_async": "send it with .enqueue()",
+    "set link link_error on_error": "set options and callbacks first, as in .options(...).s(...)",
+}
 ON_HANDLES: Final = {
     "status get_status ready successful failed is_finished is_failed": "write job.state()",
     "wait get_result return_value": "write job.get(), or await job.result()",
