@@ -60,7 +60,7 @@ def passes(*cases: str, inherited: int = 0, **environment: str) -> None:
 
 
 def test_django_test_cases_pass_without_touching_the_real_database(tmp_path: Path) -> None:
-    passes("admin", "backend", "checks", "draining", "schedules")
+    passes("admin", "backend", "checks", "draining", "receivers", "schedules")
     assert list(tmp_path.glob("real.*")) == []
 
 

@@ -9,6 +9,7 @@ backend's exceptions therefore inherit from both packages' exceptions, and it se
 
 from __future__ import annotations
 
+import logging
 import sys
 from importlib import import_module
 from importlib.util import find_spec
@@ -43,6 +44,7 @@ __all__ = [
     "TaskResultDoesNotExist",
     "TaskResultMismatch",
     "base",
+    "has_receivers",
     "normalize_json",
     "reset_backport",
     "signals",
@@ -82,3 +84,20 @@ def signals(name: str) -> list[Signal]:
     """
     modules = (sys.modules.get(f"{package}.signals") for package in _PACKAGES)
     return [getattr(module, name) for module in modules if module is not None]
+
+
+def has_receivers(name: str) -> bool:
+    """Return whether anything would notice the signal of this name, for a task that has not failed.
+
+    Each package connects a receiver of its own, which only logs at the level INFO. If the undocumented
+    `Signal.receivers` can't be understood, the answer is True.
+    """
+    for package in _PACKAGES:
+        if (module := sys.modules.get(f"{package}.signals")) is not None:
+            try:
+                for (receiver_id, _), *_ in getattr(module, name).receivers:
+                    if receiver_id != id(getattr(module, f"log_{name}")) or module.logger.isEnabledFor(logging.INFO):
+                        return True
+            except (AttributeError, TypeError, ValueError):
+                return True
+    return False

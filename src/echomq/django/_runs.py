@@ -17,10 +17,11 @@ from echomq.app.jobs.job_context import JobContext, check_return, current_job, e
 from echomq.app.jobs.retry_snooze_discard import Discard, warn_if_instruction
 from echomq.app.payload.depends import signature_of
 from echomq.django._app import mq, sender_of_signals
-from echomq.django._framework import base, signals
+from echomq.django._framework import base, has_receivers, signals
 from echomq.django._results import as_sent, as_stored, for_signals, result_of, update
 from echomq.identity.errors import EchoMQError
 from echomq.identity.tracebacks import traceback_text
+from echomq.protocol.fast_values import Cached
 from echomq.protocol.replies import State
 
 
@@ -35,22 +36,28 @@ class _Run:
         kwargs: dict[str, object],
         earlier: tuple[AttemptInfo, ...] | None,
     ) -> None:
+        self._task, self._job, self._args, self._kwargs, self._earlier = task, job, args, kwargs, earlier
+        self._started = datetime.now(UTC)
+        self.args = (base.TaskContext(task_result=self.result), *args) if task.takes_context else args
+
+    @Cached
+    def result(self) -> base.TaskResult[..., Any]:
+        """The `TaskResult`, which is built only for a signal or a task's context."""
+        job = self._job
         info = JobInfo(
             job.id,
             job.queue,
             State.ACTIVE,
-            args=args,
-            kwargs=kwargs,
+            args=self._args,
+            kwargs=self._kwargs,
             meta=dict(job.meta),
             enqueued=job.enqueued,
-            started=datetime.now(UTC),
+            started=self._started,
             worker=job.worker,
             failures=job.failures,
-            failed_attempts=earlier,
+            failed_attempts=self._earlier,
         )
-        self._job = job
-        self.result = result_of(as_sent(task, info), info)
-        self.args = (base.TaskContext(task_result=self.result), *args) if task.takes_context else args
+        return result_of(as_sent(self._task, info), info)
 
     def send(self, name: str) -> None:
         """Send the named Django signal. Exceptions from receivers are logged, not raised."""
@@ -58,21 +65,27 @@ class _Run:
             signal.send_robust(sender_of_signals(), task_result=for_signals(self.result))
 
     def returned(self, value: object) -> object:
-        """Record that the task succeeded, and return the value to store as its result."""
+        """Check that the task may succeed, and return the value to store as its result."""
         if self._job.cancelled and (late := self._job.internal_timeout()) is not None:
             raise late  # the worker has already failed this attempt with a timeout
         check_return(self._job)
         warn_if_instruction(value, self._job.id, self._job.name)
         try:
-            value = as_stored(value)
+            return as_stored(value)
         except Exception as error:
             # If the return value can't be stored, fail the job for good. The task has done its work, and a retry would
             # only repeat it.
             if self._job.will_retry(error):
                 raise Discard(f"the task's return value cannot be stored: {error}") from error
             raise
-        update(self.result, status=base.TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
-        return value
+
+    def record_success(self, value: object) -> bool:
+        """Record that the task succeeded, and return whether to send `task_finished`."""
+        is_received = has_receivers("task_finished")
+        if is_received or "result" in vars(self):  # the task or a receiver of `task_started` may have kept the result
+            status = base.TaskResultStatus.SUCCESSFUL
+            update(self.result, status=status, finished_at=timezone.now(), _return_value=value)
+        return is_received
 
     def has_failed(self, error: BaseException) -> bool:
         """Record the task's failure and return True, or return False if the task will be retried."""
@@ -121,7 +134,8 @@ def _plain_function(task: base.Task[..., Any]) -> Callable[..., object]:
                 earlier = mq.handle(job.id, queue=job.queue).info().failed_attempts
         run = _Run(task, job, args, kwargs, earlier)
         try:
-            run.send("task_started")
+            if has_receivers("task_started"):
+                run.send("task_started")
             value = task_function(*run.args, **kwargs)
             # A synchronous decorator can hide a coroutine function, so the result may be awaitable.
             value = run.returned(async_to_sync(_awaited)(value) if inspect.isawaitable(value) else value)
@@ -129,7 +143,8 @@ def _plain_function(task: base.Task[..., Any]) -> Callable[..., object]:
             if run.has_failed(error):
                 run.send("task_finished")  # inside `except`, so that Django logs the traceback
             raise
-        run.send("task_finished")
+        if run.record_success(value):
+            run.send("task_finished")
         return value
 
     task_function = collecting(task.func, run_task)
@@ -147,13 +162,15 @@ def _async_function(task: base.Task[..., Any]) -> Callable[..., object]:
                 earlier = (await mq.handle(job.id, queue=job.queue).ainfo()).failed_attempts
         run = _Run(task, job, args, kwargs, earlier)
         try:
-            await send(run, "task_started")
+            if has_receivers("task_started"):
+                await send(run, "task_started")
             value = run.returned(await task_function(*run.args, **kwargs))
         except BaseException as error:
             if run.has_failed(error):
                 await send(run, "task_finished")
             raise
-        await send(run, "task_finished")
+        if run.record_success(value):
+            await send(run, "task_finished")
         return value
 
     task_function = collecting(task.func, run_task)

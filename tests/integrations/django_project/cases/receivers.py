@@ -1,0 +1,84 @@
+"""A task sends its signals only if something would notice them."""
+
+import logging
+from importlib import import_module
+from unittest import mock
+
+from shop import tasks
+from shop.framework import PACKAGES, signals, task
+
+from cases.base import Committing, refreshed
+from echomq.django import drain
+
+heard = []
+
+
+def receive(task_result, **_):
+    heard.append(task_result)
+
+
+@task
+def connects(value):
+    signals.task_finished.connect(receive)
+    return value
+
+
+@task
+async def aconnects(value):
+    return connects.func(value)
+
+
+class Receivers(Committing):
+    def setUp(self):
+        super().setUp()
+        heard.clear()
+        for package in PACKAGES:
+            logger = logging.getLogger(package)
+            self.addCleanup(logger.setLevel, logger.level)
+            logger.setLevel(logging.WARNING)
+        for signal in (signals.task_started, signals.task_finished):
+            self.addCleanup(signal.disconnect, receive)
+
+    def count_signals_of_two_tasks(self):
+        tasks.count.enqueue(), tasks.acount.enqueue()
+        with (
+            mock.patch.object(signals.task_started, "send_robust") as started,
+            mock.patch.object(signals.task_finished, "send_robust") as finished,
+        ):
+            assert drain().completed == 2
+        return started.call_count, finished.call_count
+
+    def test_successful_task_sends_no_signal_without_a_receiver(self):
+        assert self.count_signals_of_two_tasks() == (0, 0)
+
+    def test_signal_is_sent_if_its_receivers_cannot_be_understood(self):
+        with mock.patch.object(signals.task_started, "receivers", [object()]):
+            assert self.count_signals_of_two_tasks() == (2, 0)
+
+    def test_receiver_that_a_task_connects_gets_that_tasks_result(self):
+        for connecting in (connects, aconnects):
+            sent = connecting.enqueue(7)
+            drain(raise_errors=True)
+            signals.task_finished.disconnect(receive)
+            result = heard.pop()
+            assert (result.id, result.args, result.return_value, result.attempts) == (sent.id, [7], 7, 1)
+            assert result.started_at <= result.finished_at
+
+    def test_result_that_task_started_has_sent_becomes_successful(self):
+        signals.task_started.connect(receive)
+        tasks.count.enqueue()
+        drain(raise_errors=True)
+        assert [result.status for result in heard] == ["SUCCESSFUL"]
+
+    def test_enabled_logger_gets_both_lines(self):
+        for package in PACKAGES:
+            tasks.acount.enqueue()
+            with self.assertLogs(import_module(f"{package}.signals").logger, "INFO") as logs:
+                drain(raise_errors=True)
+            assert [line.rpartition("=")[2] for line in logs.output] == ["RUNNING", "SUCCESSFUL"]
+
+    def test_failure_is_logged_without_a_receiver(self):
+        result = tasks.fails.enqueue()
+        with self.assertLogs(signals.logger, "ERROR") as logs:
+            drain()
+        assert logs.records[0].exc_info[0] is refreshed(result).errors[0].exception_class
