@@ -12,6 +12,7 @@ from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleRecords
 from echomq.protocol.verbs import cron
 from echomq.runtime.maintenance import prepared_fires, schedule_runner
 from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
+from echomq.runtime.maintenance.simultaneous_schedules import PER_TURN
 from echomq.wire import AsyncConnector, aconnect
 from support.consumer_scene import ConsumerScene, until
 from support.schedule_scenes import HOUR
@@ -42,13 +43,14 @@ def pending(scene: ConsumerScene) -> dict[str, dict[str, Any]]:
     return {each: json.loads(scene.row(each)["payload"]) for each in ids}
 
 
-async def test_prepared_schedules_fire_together_once_with_fresh_ids(scene: ConsumerScene) -> None:
+async def test_prepared_schedules_fire_in_turns_and_once_with_fresh_ids(scene: ConsumerScene) -> None:
     async with aconnect(scene.server.url) as conn:
         slot = await put_many(conn, scene, -1)
         first, second = [await prepared(conn, scene, slot) for _ in range(2)]
         before = mint()
         assert await first.fire(conn, slot - 1) == 0
-        assert (await first.fire(conn, slot), await second.fire(conn, slot)) == (MANY, 0)
+        assert (await first.fire(conn, slot), len(pending(scene))) == (PER_TURN, PER_TURN)
+        assert (await second.fire(conn, slot), await first.fire(conn, slot)) == (MANY - PER_TURN, 0)
     jobs = pending(scene)
     assert [each["slot_ms"] for each in jobs.values()] == [slot] * MANY
     assert min(jobs) > before
@@ -72,7 +74,8 @@ async def test_schedule_changes_after_preparation_take_effect(scene: ConsumerSce
         await conn.run(cron.cancel(scene.queue, "0"))
         await conn.run(cron.pause(scene.queue, "1"))
         scene.raw.execute("HSET", scene.key("cron:2"), "template", '{"v":1,"job":"new"}')
-        await runner.fire(conn, slot)
+        while await runner.fire(conn, slot):
+            pass
     assert sorted(each["job"] for each in pending(scene).values()) == ["j"] * (MANY - 3) + ["new"]
 
 

@@ -71,6 +71,10 @@ class PreparedFires:
         count = min(total, _MAX_PREPARED - len(self._fires)) if total >= _MIN_SCHEDULES else 0
         self._span, self._pages = span, deque(range(0, count, PER_CALL))
 
+    def is_due(self, now_ms: int) -> bool:
+        """Return whether any prepared call is due."""
+        return bool(self._fires) and self._fires[0].due_ms <= now_ms
+
     def take(self, now_ms: int) -> Iterator[list[Call[CronFired]]]:
         """Remove the prepared calls that are due, and yield them in batches."""
         self._drop_late(now_ms)
