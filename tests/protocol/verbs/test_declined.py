@@ -190,6 +190,19 @@ def test_view_applies_the_pauses_limits_and_rates_of_lanes(scene):
     assert (view.scheduled, view.servable) == (20, 2 + 1 + 5)
 
 
+@pytest.mark.parametrize("count", [200, 400])
+def test_view_checks_200_jobs_however_they_are_spread_over_lists(scene, count):
+    # Each job has a limited lane of its own, so `servable` counts only the jobs that were checked.
+    for n, job_id in enumerate(scene.minter.mint_many(count)):
+        scene.run(lanes.limit(scene.queue, lanes.lane_id(str(n)), 1))
+        scene.run(admission.admit(scene.queue, job_id, b"p", group=lanes.lane_id(str(n))))
+        claim(scene)
+        scene.run(decline(scene, job_id, name="render" if n else "rare"))
+    view = scene.run(declined_view.read(scene.queue))
+    assert view.scheduled == count
+    assert 200 <= view.servable <= 206
+
+
 @pytest.mark.slow
 def test_view_counts_a_long_list_from_a_sample_and_finds_its_oldest_job(scene):
     ids = enqueue(scene, 1_500)

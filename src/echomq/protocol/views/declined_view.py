@@ -15,7 +15,7 @@ _VIEW_DECLINED: Final = script("view_declined")
 
 
 class DeclinedJobs(Record, frozen=True):
-    """The jobs that a decline is delaying. Counts above 1,000 are estimates."""
+    """The jobs that a decline is delaying. Counts above 200 are estimates."""
 
     scheduled: int = 0
     """How many of the jobs count as scheduled. The others are pending in ordered lanes."""

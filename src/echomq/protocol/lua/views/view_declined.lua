@@ -1,6 +1,6 @@
 #!lua flags=no-writes
--- view declined: count the jobs that wait because a worker has declined them (protocol §5, §7). Up to 1,000 entries of
--- the lists are checked, and the counts of longer lists are estimated from that sample.
+-- view declined: count the jobs that wait because a worker has declined them (protocol §5, §7). If the lists have
+-- over 200 entries together, the counts are estimated from a sample of that size, with at least one entry of each list.
 -- KEYS[1] -> declined
 -- returns how many of the jobs are in `schedule`; how many could start under the pauses and limits of their lanes; and
 --   the id and the due time of the longest-waiting job that could start, or '' and 0
@@ -10,7 +10,7 @@
 -- @include lane_wait
 -- @include lane_rate_room
 -- @include sorts_before
-local SAMPLE = 1000
+local SAMPLE, MAX_LISTS = 200, 1000
 local scheduled, lanes, counted = 0, {}, {}
 
 local function keep_oldest(jobs, id, due_ms)
@@ -33,11 +33,12 @@ local function count_job(id, weight)
   if job.delay_ends then scheduled = scheduled + weight end
 end
 
-local function count_list(entries, sample)
-  local size = redis.call('ZCARD', entries)
-  for _, id in ipairs(redis.call('ZRANDMEMBER', entries, sample)) do count_job(id, math.max(size / sample, 1)) end
+local function count_list(entries, size, total)
+  local sample = math.min(math.ceil(SAMPLE * size / total), size)
+  for _, id in ipairs(redis.call('ZRANDMEMBER', entries, sample)) do count_job(id, size / sample) end
+  if sample == size then return end
   -- A sample may miss the oldest job, which is usually the first.
-  for _, id in ipairs(redis.call('ZRANGE', entries, 0, 4)) do count_job(id, 0) end
+  for _, id in ipairs(redis.call('ZRANGE', entries, 0, math.floor(4 * size / total))) do count_job(id, 0) end
 end
 
 local function lane_room(group, lane)
@@ -50,8 +51,14 @@ local function lane_room(group, lane)
   return within_rate(rate, math.max(math.min(lane.jobs, room), 0))
 end
 
-local lists = best_effort('ZRANGE', base .. 'declined', 0, SAMPLE - 1, 'REV') or {}
-for _, list in ipairs(lists) do pcall(count_list, base .. 'declined:' .. list, math.ceil(SAMPLE / #lists)) end
+local lists, sizes, total = best_effort('ZRANGE', base .. 'declined', 0, MAX_LISTS - 1, 'REV') or {}, {}, 0
+for i, list in ipairs(lists) do
+  sizes[i] = best_effort('ZCARD', base .. 'declined:' .. list) or 0
+  total = total + sizes[i]
+end
+for i, list in ipairs(lists) do
+  if sizes[i] > 0 then pcall(count_list, base .. 'declined:' .. list, sizes[i], total) end
+end
 
 local servable, first = 0, { oldest = '', due_ms = math.huge }
 for group, lane in pairs(lanes) do
