@@ -3,8 +3,11 @@
     python bench/simultaneous.py OTHER_CHECKOUT [SCHEDULES] [PART OF A ROW'S NAME]
 
 Each schedule's job notes its start and does nothing else. The exit code is 1 if a schedule does not get exactly one
-job, or if this tree misses a target for the server's time. The targets are for release 0.5 (commit 8265a388) as the
+job, or if this tree misses a target. Those for the server's time are for release 0.5 (commit 8265a388) as the
 other checkout. APScheduler is installed below build/bench.
+
+The row `recipe` compares this tree's schedules with the delayed jobs of docs/recipes/daily-digest.md. The row
+`another queue` times jobs of a second queue, which come due while 5,000 schedules fire. `$ROUNDS` sets the rounds.
 """
 
 from __future__ import annotations
@@ -30,7 +33,11 @@ from peers.environments import ROOT, environment
 TARGETS = {1: 0.65, 4: 0.45}
 """For each number of workers, the most server time that a schedule may take, as a share of the other checkout's."""
 
-ROUNDS = 3
+RECIPE_TARGET = 0.3
+"""How late the recipe's last job may start, as a share of the lateness with a schedule for each customer."""
+OTHER_QUEUE_TARGET_S = 0.1
+
+ROUNDS = int(os.environ.get("ROUNDS", "3"))
 ZONE = "Europe/Berlin"
 START = struct.Struct("<qd")
 COMMON = f"""
@@ -50,6 +57,36 @@ if __name__ == "__main__":
     logging.disable(logging.WARNING)
     digest.cron("0 9 1 7 *", name="customer:0", tz={ZONE!r}).register(0)
 """
+RECIPE = f"""{COMMON}
+import logging, sys
+from datetime import UTC, datetime
+from echomq import EchoMQ
+mq = EchoMQ()
+@mq.job(name="digest", queue="digests", result_ttl=86_400)
+async def digest(customer: int) -> None:
+    note(customer)
+@mq.job(name="plan")
+def plan(due: int, count: int) -> None:
+    eight = datetime.fromtimestamp(due, UTC)
+    mq.enqueue_many(digest.at(eight).options(own_id=f"{{n}}-{{eight.date()}}").s(n) for n in range(count))
+if __name__ == "__main__":
+    logging.disable(logging.WARNING)
+    plan.enqueue(*map(int, sys.argv[1:])).get()
+"""
+WITH_OTHER_QUEUE = f"""{ECHOMQ}
+@mq.job(name="urgent", queue="urgent")
+async def urgent(due: float) -> None:
+    print(time.time() - due, flush=True)
+"""
+SEND_URGENT = """
+import logging, sys
+from datetime import UTC, datetime
+from tasks import urgent
+logging.disable(logging.WARNING)
+for due in map(float, sys.argv[1:]):
+    urgent.at(datetime.fromtimestamp(due, UTC)).enqueue(due)
+"""
+WORKER = (sys.executable, "-m", "echomq", "worker", "tasks:mq", "--log-level", "error")
 APSCHEDULER = f"""{COMMON}
 import sys
 from datetime import UTC, datetime
@@ -125,6 +162,9 @@ class Scene:
         for first in range(0, self.count, 2_000):
             self.client.execute("EVAL", script, 0, first, min(first + 2_000, self.count), *args)
 
+    def move_to(self, due: int) -> None:
+        self.for_all(MOVE, due * 1_000, datetime.fromtimestamp(due, ZoneInfo(ZONE)).utcoffset().seconds * 1_000)
+
     def server_s(self) -> float:
         return sum(map(float, re.findall(rb"used_cpu_\w+_main_thread:(\S+)", self.client.execute("INFO", "cpu"))))
 
@@ -160,13 +200,12 @@ def start_workers(scene: Scene, checkouts: list[Path]) -> tuple[list[subprocess.
     began = time.monotonic()
     scene.for_all(COPY)
     lead_s = 7 + time.monotonic() - began
-    words = (sys.executable, "-m", "echomq", "worker", "tasks:mq", "--log-level", "error")
-    workers = [scene.start(*words, source=checkout / "src") for checkout in checkouts]
+    workers = [scene.start(*WORKER, source=checkout / "src") for checkout in checkouts]
     while scene.client.execute("ZCARD", "emq:{default}:workers") < len(workers):
         time.sleep(0.1)
     scene.wait_until_quiet()
     due = int(time.time() + lead_s)
-    scene.for_all(MOVE, due * 1_000, datetime.fromtimestamp(due, ZoneInfo(ZONE)).utcoffset().seconds * 1_000)
+    scene.move_to(due)
     return workers, due
 
 
@@ -181,6 +220,43 @@ def compare(other: Path, workers: int, count: int) -> float:
     ours, theirs = (measure_echomq(checkout, workers, count) for checkout in (ROOT, other))
     print(f"  this tree: {ours}\n  the other: {theirs}", flush=True)
     return ours.server_us / theirs.server_us
+
+
+def measure_recipe(count: int) -> Figures:
+    with ExitStack() as stack:
+        scene = Scene(stack, RECIPE, count)
+        worker, began = scene.start(*WORKER, source=ROOT / "src"), time.time()
+        due = int(began + 5 + count / 5_000)
+        if scene.start(sys.executable, "tasks.py", str(due), str(count), source=ROOT / "src").wait():
+            sys.exit("the recipe could not send its jobs")
+        print(f"  sent within {time.time() - began:.1f} s, {due - time.time():.1f} s before they are due")
+        return scene.measure([worker], due)
+
+
+def compare_recipe(count: int) -> float:
+    """Print one round's figures, and return the ratio of the last jobs' lateness."""
+    recipe, schedules = measure_recipe(count), measure_echomq(ROOT, 1, count)
+    print(f"  the recipe: {recipe}\n  schedules:  {schedules}", flush=True)
+    return recipe.late_s[-1] / schedules.late_s[-1]
+
+
+def measure_other_queue(checkout: Path) -> float:
+    """Print one round's figures, and return how late the latest of the other queue's jobs started."""
+    with ExitStack() as stack:
+        scene = Scene(stack, WITH_OTHER_QUEUE, 5_000)
+        scene.start(sys.executable, "tasks.py", source=checkout / "src").wait()
+        scene.for_all(COPY)
+        scene.move_to(due := int(time.time() + 9))  # before the worker starts, so that it prepares their calls
+        worker = scene.start(*WORKER, source=checkout / "src")
+        times = [str(due + after_s) for after_s in (0.02, 0.1, 0.2, 0.3)]
+        scene.start(sys.executable, "-c", SEND_URGENT, *times, source=checkout / "src").wait()
+        figures = scene.measure([worker], due)
+        late_s = max(float(worker.stdout.readline()) for _ in times)
+        names = (f"emq:{{default}}:cron:customer:{n}" for n in range(scene.count))
+        fired_ms = max(int(scene.client.execute("HGET", name, "last_late_ms")) for name in names)
+    tree = "this tree" if checkout == ROOT else "the other"
+    print(f"  {tree}: {late_s:.3f} s late; all schedules fired after {fired_ms} ms; {figures}", flush=True)
+    return late_s
 
 
 def measure_apscheduler(count: int) -> Figures:
@@ -205,6 +281,17 @@ def main() -> int:
             ratio = median(compare(other, workers, count) for _ in range(ROUNDS))
             print(f"  the server's time: {ratio:.2f} times in the median (target: {target})", flush=True)
             has_missed |= ratio > target
+    if only in "recipe":
+        print("recipe")
+        ratio = median(compare_recipe(count) for _ in range(ROUNDS))
+        print(f"  the last job's lateness: {ratio:.2f} times in the median (target: {RECIPE_TARGET})", flush=True)
+        has_missed |= ratio > RECIPE_TARGET
+    if only in "another queue":
+        print("another queue")
+        rounds = [(measure_other_queue(ROOT), measure_other_queue(other)) for _ in range(ROUNDS)]
+        ours, theirs = map(median, zip(*rounds, strict=True))
+        print(f"  {ours:.3f} s late in the median, against {theirs:.3f} s (target: {OTHER_QUEUE_TARGET_S})", flush=True)
+        has_missed |= ours > OTHER_QUEUE_TARGET_S
     if only in "APScheduler":
         print(f"APScheduler: {measure_apscheduler(count)}")
     return int(has_missed)

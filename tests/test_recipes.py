@@ -12,6 +12,7 @@ from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -151,6 +152,22 @@ def test_nightly_report_check_passes_only_after_a_recent_success(recipe, server,
     assert check().returncode == 0
     assert not nightly.is_overdue(datetime.now(UTC) + timedelta(hours=27))
     assert nightly.is_overdue(datetime.now(UTC) + timedelta(hours=28))
+
+
+def test_each_user_gets_one_digest_at_eight_in_their_zone_even_if_the_plan_runs_twice(recipe, server):
+    app = recipe("daily-digest")
+    zones = ["Europe/Berlin", "Asia/Kathmandu", "Pacific/Kiritimati", "America/St_Johns"]
+    assert app.users_in(zones[0]) == []
+    with closing(sqlite3.connect("users.db")) as db, db:
+        db.executemany("INSERT INTO users VALUES (?, ?)", enumerate(zones))
+    with app.mq.testing(server.url):
+        for user, zone in enumerate(zones):
+            eight = datetime(2090, 3, 26 + user, 8, tzinfo=ZoneInfo(zone))  # Berlin's clocks change on the 26th
+            for minutes, waiting in ((-20, 0), (-5, 1), (-5, 1), (10, 1)):
+                slot = eight.astimezone(UTC) + timedelta(minutes=minutes)
+                app.current_job = lambda slot=slot: SimpleNamespace(slot=slot)
+                app.plan_digests()
+                assert [job.run_at for job in app.mq.enqueued() if job.args == (user,)] == [eight] * waiting
 
 
 async def test_order_ships_after_the_payment_webhook_or_is_cancelled_on_timeout(recipe, server, monkeypatch, capsys):

@@ -167,10 +167,11 @@ def idle(contestant: Contestant, seconds: int) -> Figures:
     }
 
 
-def in_django(contestant: Contestant, count: int) -> Figures:
+def in_django(contestant: Contestant, count: int, task: str = "measure") -> Figures:
     """A drain of the tasks of a Django project, which has a PostgreSQL of its own."""
     with Postgres() as postgres:
-        return drain(replace(contestant, variant=json.dumps(postgres.create_database().django)), count, 0)
+        variant = json.dumps([task, postgres.create_database().django])
+        return drain(replace(contestant, variant=variant), count, 0)
 
 
 def steps(contestant: Contestant, count: int, kind: str) -> Figures:

@@ -13,7 +13,7 @@ from pathlib import Path
 from chart import bars
 from environments import ROOT, versions
 from field import Field
-from report import Rounds, lines, median
+from report import Rounds, lines, median, rounded
 from rows import DISTANT, EVERYDAY, FEATURES, IN_DJANGO, LANES, LIBRARIES, RESUMING, ROWS, RUNNING_COSTS, TUNED, WAITING
 
 BEGIN = "<!-- `make bench` writes what follows -->\n"
@@ -23,6 +23,7 @@ MANUAL_ROWS = (*DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, "start", "due", "sprea
 HEADLINES = {
     "plain": "Empty plain function, on loopback",
     "django": "Empty Django task, on loopback",
+    "django-async": "Empty async Django task, on loopback",
     "far-wait": "Async job that waits 5 ms, 1 ms from the server",
     "far-auto": "The same with `--concurrency auto`, once it has grown",
 }
@@ -68,7 +69,18 @@ def headlines(rounds: Rounds) -> str:
         peers.sort(key=lambda entry, rates=rates: -rates[entry.key])
         fastest, *others = (f"{LIBRARIES[entry.key].name} {entry.figure.removesuffix('/s')}" for entry in peers)
         written.append(f"| {title} | {ours.figure.removesuffix('/s')} | {fastest} | {', '.join(others)} |")
-    return "\n".join(written) + "\n"
+    return "\n".join(written) + f"\n\n{repeat(rounds)}\n"
+
+
+def repeat(rounds: Rounds) -> str:
+    """Say how much a repeat differed. EchoMQ ships with ten slots, so its row `plain-ten` repeats `plain`."""
+    first, second = (rounded(median(rounds[row]["ours"], "rate")) for row in ("plain", "plain-ten"))
+    rates = [rounded(each["rate"]) for row in ("plain", "plain-ten") for each in rounds[row]["ours"]]
+    text = (
+        f"The figures are medians. In the same run, a repeat of EchoMQ's first measurement gave {second:,.0f}, which"
+        f" differs by {abs(second / first - 1):.0%}, and single rounds gave {min(rates):,.0f} to {max(rates):,.0f}."
+    )
+    return textwrap.fill(text, 120)
 
 
 def chart(rounds: Rounds) -> str:
@@ -133,6 +145,6 @@ def counts(rounds: Rounds) -> str:
     """How many rounds the rows had."""
     first, few, rest = (len(next(iter(rounds[row].values()))) for row in ("far", "memory", "drain"))
     return (
-        f"{first} for the first four rows of Performance and the empty everyday jobs, {few} for bytes and idleness,"
-        f" {rest} for the rest"
+        f"{first} for the first four rows of Performance, the empty everyday jobs and the Django tasks, {few} for bytes"
+        f" and idleness, {rest} for the rest"
     )

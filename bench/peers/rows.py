@@ -33,6 +33,7 @@ LIBRARIES = {
     "ours_django": Library("EchoMQ", "in_django.ours", beside=DJANGO),
     "celery_django": Library("Celery", "in_django.celery", ("celery[redis]", "hiredis", *DJANGO)),
     "database": Library("the database backend", "in_django.database", ("django-tasks-db", *DJANGO)),
+    "vtasks": Library("django-vtasks", "in_django.vtasks", ("django-vtasks[valkey]", "uvloop", *DJANGO)),
     "ours_heavy": Library("EchoMQ", "heavy.ours", beside=HEAVY),
     "celery_heavy": Library("Celery", "heavy.celery", ("celery[redis]", "hiredis", *HEAVY)),
     "dramatiq_heavy": Library("Dramatiq", "heavy.dramatiq", ("dramatiq[redis]", "hiredis", *HEAVY)),
@@ -191,8 +192,15 @@ EVERYDAY = {
 IN_DJANGO = {
     "django": Row(
         measures.in_django,
-        {"ours_django": 6_000, "celery_django": 1_000, "database": 400},
+        {"ours_django": 8_000, "vtasks": 5_000, "celery_django": 1_000, "database": 400},
         rate("loopback: empty Django task, as shipped"),
+        MANY,
+    ),
+    "django-async": Row(
+        partial(measures.in_django, task="ameasure"),
+        {"ours_django": 8_000, "vtasks": 2_500},
+        rate("loopback: empty async Django task, as shipped"),
+        MANY,
     ),
 }
 

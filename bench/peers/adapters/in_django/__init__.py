@@ -1,14 +1,17 @@
 """A task of a Django project on PostgreSQL, run by each library's own worker command as it ships.
 
-It is a plain function that makes no query. It is acknowledged after it ran, and its result is kept.
+It makes no query. It is acknowledged after it ran, and its result is kept if the library can do that.
 """
 
 from __future__ import annotations
 
+import json
 import os
 
 import django
 from handler import ran
+
+TASK, DATABASE = json.loads(os.environ["BENCH_VARIANT"])
 
 
 def set_up(app: str = "") -> None:

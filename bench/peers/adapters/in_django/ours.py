@@ -6,10 +6,10 @@ from importlib import import_module
 
 from handler import become
 
-from adapters.in_django import set_up
+from adapters.in_django import TASK, set_up
 
 set_up("echomq.django")
-enqueue = import_module("adapters.in_django.tasks").measure.enqueue
+enqueue = getattr(import_module("adapters.in_django.tasks"), TASK).enqueue
 
 
 def work(_: int) -> None:

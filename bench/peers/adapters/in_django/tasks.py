@@ -1,4 +1,4 @@
-"""The task, for both backends of `django.tasks`."""
+"""The tasks, for all backends of `django.tasks`."""
 
 from __future__ import annotations
 
@@ -9,4 +9,9 @@ from adapters.in_django import length
 
 @task
 def measure(argument: str) -> int:
+    return length(argument)
+
+
+@task
+async def ameasure(argument: str) -> int:
     return length(argument)
