@@ -19,6 +19,7 @@ from echomq.app.payload.depends import signature_of
 from echomq.django._app import mq, sender_of_signals
 from echomq.django._framework import base, has_receivers, signals
 from echomq.django._results import as_sent, as_stored, for_signals, result_of, update
+from echomq.identity.callables import is_awaitable
 from echomq.identity.errors import EchoMQError
 from echomq.identity.tracebacks import traceback_text
 from echomq.protocol.fast_values import Cached
@@ -138,7 +139,7 @@ def _plain_function(task: base.Task[..., Any]) -> Callable[..., object]:
                 run.send("task_started")
             value = task_function(*run.args, **kwargs)
             # A synchronous decorator can hide a coroutine function, so the result may be awaitable.
-            value = run.returned(async_to_sync(_awaited)(value) if inspect.isawaitable(value) else value)
+            value = run.returned(async_to_sync(_awaited)(value) if is_awaitable(value) else value)
         except BaseException as error:
             if run.has_failed(error):
                 run.send("task_finished")  # inside `except`, so that Django logs the traceback
