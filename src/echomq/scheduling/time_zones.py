@@ -99,7 +99,8 @@ def _zone(name: str) -> tzinfo | None:
 
     if name == "UTC":
         return UTC
-    if name in _NO_ZONES or name.startswith(("posix/", "right/")):
+    # No zone has a long name, and Python 3.15 takes many seconds to look for one with thousands of folders.
+    if len(name) > 255 or name in _NO_ZONES or name.startswith(("posix/", "right/")):
         return None
     try:
         return ZoneInfo(name)
