@@ -32,7 +32,7 @@ def check_keywords(
         if keyword not in known:
             # Job and send options have many lookalikes in other queue libraries, so only a typo gets a suggestion.
             are_options = "max_attempts" in known
-            near = get_close_matches(keyword[:MAX_CHARS], known, n=1, cutoff=0.78 if are_options else 0.6)
+            near = get_close_matches(keyword[:MAX_CHARS], known, n=1, cutoff=0.75 if are_options else 0.6)
             hint = f"did you mean {near[0]}?" if near else f"valid keywords are {', '.join(known)}"
             if are_options:
                 hint = keyword_advice(keyword) or hint
