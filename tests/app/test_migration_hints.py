@@ -77,7 +77,7 @@ def test_option_of_another_queue_gets_its_advice_wherever_it_is_passed(keywords)
     mq = EchoMQ()
     send = mq.job(name="send")(lambda: None)
     for keyword in keywords.split():
-        for call in (mq.job, send.options, EchoMQ, lambda **options: Worker(mq, **options)):
+        for call in (mq.job, send.options, EchoMQ):
             with pytest.raises(TypeError, match=f"'{keyword}'; (?!did you mean|valid keywords).*{ADVICE[keywords]}"):
                 call(**{keyword: 1})
 

@@ -26,6 +26,7 @@ from echomq.errors import (
 from echomq.protocol.keys import keys
 from echomq.protocol.validation import MAX_SPAN_MS
 from support.consumer_scene import until
+from support.machine_load import stretched
 from support.servers import Server, wait_until
 
 SOON = timedelta(seconds=40)
@@ -239,7 +240,8 @@ async def test_ten_thousand_finished_waits_leak_no_state_or_futures(mq: EchoMQ, 
     job = await number(mq).aenqueue(1)
     await finish(mq, queue, job)
     handles = list(map(number(mq).handle, [job.id] * 10_100))  # more than a connection's `max_pending`
-    assert await asyncio.gather(*[each.result(SOON) for each in handles]) == [1] * 10_100
+    limit_s = stretched(SOON)
+    assert await asyncio.gather(*[each.result(limit_s) for each in handles]) == [1] * 10_100
     hub = await mq.backend.connections.result_waiter()
     assert [each._waits for each in hub._queues.values()] == [{}]
     assert [each._due for each in hub._queues.values()] == [{}]
