@@ -118,3 +118,8 @@ def test_worker_logs_one_line_for_its_jobs_with_max_attempts_and_no_backoff(serv
         burst(mq, queues=[queue])
     lines = [line for line in caplog.messages if "without backoff" in line]
     assert ["for a, b, c and 2 more," in line for line in lines] == ([] if backoff_of_app else [True])
+
+
+def test_advice_does_not_hide_the_defaults_of_the_apps_constructor(monkeypatch):
+    monkeypatch.setitem(EchoMQ.__init__.__kwdefaults__, "max_payload", 5_000)
+    assert EchoMQ().max_payload == 5_000

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from difflib import get_close_matches
-from functools import wraps
+from functools import WRAPPER_ASSIGNMENTS, wraps
 from inspect import signature
 from typing import TypeVar, cast
 
@@ -42,7 +42,7 @@ def check_keywords(
 def with_keyword_advice(init: F) -> F:
     """Decorate an `__init__`, so that another queue library's keyword raises with advice, and not Python's guess."""
 
-    @wraps(init)
+    @wraps(init, assigned=(*WRAPPER_ASSIGNMENTS, "__kwdefaults__"))
     def checked(self: object, /, *args: object, **kwargs: object) -> None:
         try:
             init(self, *args, **kwargs)
