@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import sys
 import zlib
@@ -18,6 +19,7 @@ import pytest
 from echomq import CatchUp, Dedup, EchoMQ, InvalidInputError, State, current_job, jobs, mint, repeat
 from echomq.app.schedules import backfill
 from echomq.protocol.replies import Admission
+from echomq.protocol.verbs.admission import options_of
 from echomq.telemetry import Added, hub
 from support.apps import burst
 from support.consumer_scene import until
@@ -65,6 +67,21 @@ def daily(job: Any, *args: object, name: str = "n") -> Any:
     schedule = job.cron("@daily", name=name, paused=True)
     schedule.register(*args)
     return schedule
+
+
+@pytest.mark.parametrize(
+    ("stored", "state"),
+    [
+        (json.dumps(options_of(delay_ms=3_600_000)), State.SCHEDULED),
+        *((unreadable, State.PENDING) for unreadable in ("{", "[1]", '{"own_id": 1}')),
+    ],
+)
+def test_backfill_applies_the_options_that_the_schedule_stores_as_json(scene, server, stored, state):
+    schedule = daily(scene.note)
+    with server.client() as raw:
+        (record,) = raw.execute("KEYS", "emq:{*}:cron:n")
+        raw.execute("HSET", record, "options", stored)
+    assert [job.state() for job in schedule.backfill(*THREE_DAYS)] == [state] * 3
 
 
 def test_intervals_are_contiguous_across_weekend_dst_change_and_excluded_day(scene: Scene) -> None:
