@@ -3,7 +3,8 @@
 python bench/fairness.py [BATCH] [CONCURRENCY]
 
 One lane of 100,000 jobs, 99 of 10, and flat work beside them. First by plain claims of BATCH jobs, each completed at
-once: a turn of the ring is one claim from the giant. Then by a consumer as a worker runs it.
+once: a turn of the ring is one claim from the giant. Then by a consumer as a worker runs it. The exit code is 1 if a
+lane waits too long.
 """
 
 from __future__ import annotations

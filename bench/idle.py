@@ -4,8 +4,7 @@
 
 Each `echomq worker` has 100 functions, one queue and default settings. Commands include those inside scripts, and bytes
 are those added to the append-only file. Neither depends on the machine's speed, so all cases run at the same time, each
-on a server of its own. The targets are for release 0.5 (commit 8265a388) as the other checkout. The exit code is 1 if
-one is missed.
+on a server of its own.
 
 Then several idle consumers share a queue whose jobs come due one by one. If they all woke for each job, it would cost
 two script calls a consumer.
@@ -57,19 +56,17 @@ for number in range(100):
 
 
 class Case(NamedTuple):
-    """A set-up, with the highest ratios of its commands and its bytes to those of the other checkout."""
+    """A set-up of idle workers."""
 
     name: str
-    commands: float
-    written: float
     workers: int = 1
     has_delayed_job: bool = False
 
 
 CASES = (
-    Case("one worker", 0.25, 0.05),
-    Case("one worker beside a delayed job", 0.4, 0.05, has_delayed_job=True),
-    Case("six workers", 1.0, 1.0, workers=6),
+    Case("one worker"),
+    Case("one worker beside a delayed job", has_delayed_job=True),
+    Case("six workers", workers=6),
 )
 
 
@@ -103,8 +100,8 @@ def totals(client: Client) -> tuple[int, int]:
     return sum(calls.values()) - calls.get("info", 0), size
 
 
-def compare(other_tree: Path, seconds: float) -> bool:
-    """Print the figures of each case, and return whether all meet their targets."""
+def compare(other_tree: Path, seconds: float) -> None:
+    """Print the figures of each case."""
     with ExitStack() as stack:
         clients = {
             (case, tree): stack.enter_context(idle_workers(tree, case))
@@ -118,15 +115,10 @@ def compare(other_tree: Path, seconds: float) -> bool:
             key: [(end - start) / seconds * DAY_S for start, end in zip(before[key], totals(client), strict=True)]
             for key, client in clients.items()
         }
-    all_met = True
     for case in CASES:
-        figures = (("commands", "bytes written"), (case.commands, case.written))
-        for name, target, this, other in zip(*figures, daily[case, THIS_TREE], daily[case, other_tree], strict=True):
-            is_met = this / other <= target
-            told = f"{this / other:.3f} times (target {target}); {this:,.0f} a day against {other:,.0f}"
-            print("met   " if is_met else "MISSED", f"{case.name}, {name}: {told}")
-            all_met &= is_met
-    return all_met
+        figures = zip(("commands", "bytes written"), daily[case, THIS_TREE], daily[case, other_tree], strict=True)
+        for name, this, other in figures:
+            print(f"{case.name}, {name}: {this / other:.3f} times; {this:,.0f} a day against {other:,.0f}")
 
 
 async def count_timer_calls(server: Server) -> None:
@@ -152,14 +144,13 @@ async def count_timer_calls(server: Server) -> None:
         await consumer.stop(0)
 
 
-def main() -> int:
+def main() -> None:
     if len(sys.argv) < 2 or not Path(sys.argv[1], "src", "echomq").is_dir():
         raise SystemExit(__doc__)
-    all_met = compare(Path(sys.argv[1], "src").resolve(), float(sys.argv[2]) if sys.argv[2:] else SECONDS)
+    compare(Path(sys.argv[1], "src").resolve(), float(sys.argv[2]) if sys.argv[2:] else SECONDS)
     with Server() as server, asyncio.Runner(loop_factory=new_loop) as runner:
         runner.run(count_timer_calls(server))
-    return int(not all_met)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

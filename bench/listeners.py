@@ -3,7 +3,8 @@
     python bench/listeners.py [SCALE]
 
 One process yields the items of all streams, each stream at its own time, and this process listens to each. XREAD BLOCK
-needs a connection per listener. The two versions take turns. The exit code is 1 if a goal is missed.
+needs a connection per listener. The two versions take turns. The exit code is 1 if the fast streams have over 1.5 times
+the median delay of XREAD, or if the listeners of the slow streams need more processor time than with XREAD.
 """
 
 from __future__ import annotations

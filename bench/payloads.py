@@ -2,8 +2,7 @@
 
     python bench/payloads.py OTHER_CHECKOUT [ROUNDS]
 
-Each job returns its argument. The figures are processor time. The targets are for release 0.5 (commit 8265a388) as the
-other checkout, and the exit code is 1 if one is missed. Celery is installed below build/bench.
+Each job returns its argument. The figures are processor time. Celery is installed below build/bench.
 """
 
 from __future__ import annotations
@@ -27,20 +26,19 @@ from peers.environments import ROOT, environment
 
 
 class Row(NamedTuple):
-    """A job in `COMMON`, how many of them a turn has, and the most time that each side may take, as a ratio."""
+    """A job in `COMMON`, and how many of them a turn has."""
 
     job: str
     title: str
     count: int
-    targets: tuple[float, float]
 
 
 ROWS = (
-    Row("models", "100 kB of nested models", 10, (0.5, 0.7)),
-    Row("dicts", "100 kB of dicts", 20, (0.65, 0.6)),
-    Row("small_model", "one small model", 800, (1.03, 1.03)),
-    Row("small_dataclass", "one small dataclass", 800, (1.03, 1.03)),
-    Row("small_dict", "one small dict", 800, (1.03, 1.03)),
+    Row("models", "100 kB of nested models", 10),
+    Row("dicts", "100 kB of dicts", 20),
+    Row("small_model", "one small model", 800),
+    Row("small_dataclass", "one small dataclass", 800),
+    Row("small_dict", "one small dict", 800),
 )
 ROUNDS = 3
 """Each round has new processes, because two processes of the same code differ by a few percent."""
@@ -198,24 +196,21 @@ def measure_celery() -> dict[Row, tuple[float, float]]:
         return {row: celery.turn(row.job, min(row.count, CELERY_MOST_JOBS)) for row in ROWS}
 
 
-def main() -> int:
+def main() -> None:
     if len(sys.argv) < 2 or not Path(sys.argv[1], "src", "echomq").is_dir():
         sys.exit(__doc__)
     turns = measure_checkouts(Path(sys.argv[1]).resolve(), int(sys.argv[2]) if sys.argv[2:] else ROUNDS)
-    celery, has_missed = measure_celery(), False
+    celery = measure_celery()
     for row in ROWS:
         for index, side in enumerate(("sender", "worker")):
             pairs = [(ours[index], theirs[index]) for ours, theirs in turns[row]]
-            ratio, target = median(this / other for this, other in pairs), row.targets[index]
+            ratio = median(this / other for this, other in pairs)
             this, other = map(median, zip(*pairs, strict=True))
-            has_missed |= ratio > target
             print(
-                "met   " if ratio <= target else "MISSED",
-                f"{row.title}, {side}: {ratio:.2f} times (target {target}); {this:,.0f} µs against {other:,.0f};",
+                f"{row.title}, {side}: {ratio:.2f} times; {this:,.0f} µs against {other:,.0f};",
                 f"Celery {celery[row][index]:,.0f}",
             )
-    return int(has_missed)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -3,7 +3,7 @@
     python bench/scrape.py [NAMES]
 
 Each queue has pending and scheduled jobs, and the history of NAMES job names (default 3); every tenth has lanes. The
-scrapes ask as Prometheus does, for OpenMetrics with gzip. The exit code is 1 if the goal is missed.
+scrapes ask as Prometheus does, for OpenMetrics with gzip. The exit code is 1 if a scrape takes a second.
 """
 
 from __future__ import annotations

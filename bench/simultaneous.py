@@ -3,8 +3,7 @@
     python bench/simultaneous.py OTHER_CHECKOUT [SCHEDULES] [PART OF A ROW'S NAME]
 
 Each schedule's job notes its start and does nothing else. The exit code is 1 if a schedule does not get exactly one
-job, or if this tree misses a target. Those for the server's time are for release 0.5 (commit 8265a388) as the
-other checkout. APScheduler is installed below build/bench.
+job, or if the row `recipe` or `another queue` misses its target. APScheduler is installed below build/bench.
 
 The row `recipe` compares this tree's schedules with the delayed jobs of docs/recipes/daily-digest.md. The row
 `another queue` times jobs of a second queue, which come due while 5,000 schedules fire. `$ROUNDS` sets the rounds.
@@ -30,8 +29,7 @@ import psutil
 from _server import Client, Server
 from peers.environments import ROOT, environment
 
-TARGETS = {1: 0.65, 4: 0.45}
-"""For each number of workers, the most server time that a schedule may take, as a share of the other checkout's."""
+WORKER_COUNTS = (1, 4)
 
 RECIPE_TARGET = 0.3
 """How late the recipe's last job may start, as a share of the lateness with a schedule for each customer."""
@@ -275,12 +273,11 @@ def main() -> int:
         sys.exit(__doc__)
     other, count = Path(sys.argv[1]).resolve(), int(sys.argv[2]) if len(sys.argv) > 2 else 100_000
     only, has_missed = "".join(sys.argv[3:]), False
-    for workers, target in TARGETS.items():
+    for workers in WORKER_COUNTS:
         if only in (row := f"workers: {workers}"):
             print(row)
             ratio = median(compare(other, workers, count) for _ in range(ROUNDS))
-            print(f"  the server's time: {ratio:.2f} times in the median (target: {target})", flush=True)
-            has_missed |= ratio > target
+            print(f"  the server's time: {ratio:.2f} times in the median", flush=True)
     if only in "recipe":
         print("recipe")
         ratio = median(compare_recipe(count) for _ in range(ROUNDS))

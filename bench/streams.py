@@ -5,7 +5,10 @@
 50 async jobs in one worker yield 50 items a second, and this process listens to each. The jobs yield in step, as those
 that share a model's batch do, or each at its own time. Costs are processor time, less that of the same jobs when they
 wake as often and yield nothing. On one server, where items are pushed, the costs are compared with those of jobs that
-call XADD with redis-py, for listeners that call XREAD. The exit code is 1 if a goal is missed.
+call XADD with redis-py, for listeners that call XREAD.
+
+The exit code is 1 if a pushed item costs worker and server together over 1.25 times as much as an XADD. It is also 1
+if, on the cluster, where items are polled, an item costs the worker or its server 50 µs, or another node 2 µs.
 """
 
 from __future__ import annotations
