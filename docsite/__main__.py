@@ -9,14 +9,14 @@ import subprocess
 import sys
 from pathlib import Path
 
-from docsite import ROOT, commands, options, pages, variables
+from docsite import ROOT, commands, fields, options, pages, variables
 from docsite.links import dead_links
 
 BUILD = ROOT / "build"
 
 
 def main() -> None:
-    for generator in (commands, options, variables):
+    for generator in (commands, fields, options, variables):
         page = generator.page()
         # An unchanged page is left alone, because tests may be reading it.
         if not generator.PAGE.exists() or generator.PAGE.read_text(encoding="utf-8") != page:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import ast
 import inspect
 import re
-from itertools import pairwise
 
 from docsite import ROOT
+from docsite.docstrings import field_docstrings
 from echomq import Cron, Every, EveryOptionsDict, JobOptionsDict, SendOptionsDict, Worker
 from echomq.app.schedules.schedule_options import TimingOptionsDict
 
@@ -61,28 +60,12 @@ def page() -> str:
     every_arguments = _arguments(Every)
     shared = {name: text for name, text in _arguments(Cron).items() if name in every_arguments}
     return _TEMPLATE.format(
-        jobs=_table(_fields(JobOptionsDict)),
-        sends=_table(_fields(SendOptionsDict)),
-        schedules=_table(shared | _fields(TimingOptionsDict)),
-        intervals=_table(_fields(EveryOptionsDict)),
+        jobs=_table(field_docstrings(JobOptionsDict)),
+        sends=_table(field_docstrings(SendOptionsDict)),
+        schedules=_table(shared | field_docstrings(TimingOptionsDict)),
+        intervals=_table(field_docstrings(EveryOptionsDict)),
         workers=_table({name: text for name, text in _arguments(Worker).items() if name != "mq"}),
     )
-
-
-def _fields(options: type) -> dict[str, str]:
-    """Return the docstring of each field that a `TypedDict` declares itself, and fail if a field has none."""
-    definition = ast.parse(inspect.getsource(options)).body[0]
-    assert isinstance(definition, ast.ClassDef)
-    docstrings: dict[str, str] = {}
-    for pair in pairwise([*definition.body, None]):
-        match pair:
-            case ast.AnnAssign(target=ast.Name(name)), ast.Expr(ast.Constant(str(text))):
-                docstrings[name] = text
-            case ast.AnnAssign(target=ast.Name(name)), _:
-                raise ValueError(f"{options.__name__}.{name} needs a docstring")
-            case _:
-                pass
-    return docstrings
 
 
 def _arguments(owner: type) -> dict[str, str]:

@@ -35,6 +35,8 @@ _LANGUAGES = {
     "Dockerfile": "docker",
     ".dockerignore": "text",
 }
+_NOTE_FOR_CLONES = re.compile(r"^> Each `:::` line.*\n(?:>.*\n)*\n", re.MULTILINE)
+"""Says how to read a page of the API reference in the repository. The site shows the entries themselves."""
 _CODE_OR_LINK = re.compile(
     r"^```.*?^```$|`[^`\n]+`|(?P<picture>!?)\[(?P<text>[^\]]*)\]\((?P<path>[^)#:]+)(?P<anchor>#[^)]*)?\)",
     re.DOTALL | re.MULTILINE,
@@ -50,7 +52,7 @@ def collect(folder: Path) -> None:
     (folder / "examples").mkdir()
     for page, name in pages.items():
         settings = "---\nsearch:\n  exclude: true\n---\n" if name in _NOT_SEARCHED else ""
-        text = with_site_links(page.read_text(encoding="utf-8"), page, name)
+        text = with_site_links(_NOTE_FOR_CLONES.sub("", page.read_text(encoding="utf-8")), page, name)
         (folder / name).write_text(settings + text, encoding="utf-8")
     for example in EXAMPLES.iterdir():
         if files := _files(example):
