@@ -123,5 +123,7 @@ async def drag(element: Any, right: float, down: float = 0, *, finger: bool = Fa
 async def picture(page: Any, name: str, height: int | None = None) -> None:
     """Take a screenshot for the manual, cropped to `height`, if ECHOMQ_TEST_PICTURES names a folder."""
     if folder := os.environ.get("ECHOMQ_TEST_PICTURES"):
+        # The test's socket has a temporary path, which doesn't belong in the manual.
+        await page.locator("#server-name").evaluate("name => { name.textContent = 'localhost:6379' }")
         clip = height and {"x": 0, "y": 0, "width": page.viewport_size["width"], "height": height}
         await page.screenshot(path=Path(folder, f"{name}.png"), clip=clip)
