@@ -45,7 +45,7 @@ only with `exclude`, and have three more options:
 
 ## Workers
 
-Give these to [`Worker(mq, ...)`](../workers.md#inside-another-program). Most are also
+Give these to [`Worker(mq, ...)`](../worker-in-python.md). Most are also
 [flags of `echomq worker`](commands.md#echomq-worker).
 
 {workers}
