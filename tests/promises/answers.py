@@ -34,6 +34,7 @@ PROMISED = {
     "8265a388": HERE / "answers-8265a388.txt",
     "12e7b0d2": HERE / "answers-12e7b0d2.txt",
     "d13819b9": HERE / "answers-d13819b9.txt",
+    "035600b4": HERE / "answers-035600b4.txt",
 }
 """The files of answers, by the folder in `stored/` that they are about."""
 PROMPT = "$ "
