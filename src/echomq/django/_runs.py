@@ -10,6 +10,7 @@ from typing import Any
 
 from asgiref.sync import async_to_sync, sync_to_async
 from django.utils import timezone
+from msgspec import to_builtins
 
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo
 from echomq.app.jobs.generators import collecting
@@ -34,10 +35,12 @@ class _Run:
         task: base.Task[..., Any],
         job: JobContext,
         args: tuple[object, ...],
-        kwargs: dict[str, object],
         earlier: tuple[AttemptInfo, ...] | None,
     ) -> None:
-        self._task, self._job, self._args, self._kwargs, self._earlier = task, job, args, kwargs, earlier
+        self._task, self._job, self._earlier = task, job, earlier
+        # Copy the arguments, because the task may change them before its result is built. Django's `normalize_json`
+        # would be much slower.
+        self._args, self._kwargs = to_builtins(job.internal_run.arguments(), enc_hook=repr)
         self._started = datetime.now(UTC)
         self.args = (base.TaskContext(task_result=self.result), *args) if task.takes_context else args
 
@@ -133,7 +136,7 @@ def _plain_function(task: base.Task[..., Any]) -> Callable[..., object]:
         if job.failures:
             with suppress(EchoMQError):  # run the task even if its failed attempts can't be read
                 earlier = mq.handle(job.id, queue=job.queue).info().failed_attempts
-        run = _Run(task, job, args, kwargs, earlier)
+        run = _Run(task, job, args, earlier)
         try:
             if has_receivers("task_started"):
                 run.send("task_started")
@@ -161,7 +164,7 @@ def _async_function(task: base.Task[..., Any]) -> Callable[..., object]:
         if job.failures:
             with suppress(EchoMQError):
                 earlier = (await mq.handle(job.id, queue=job.queue).ainfo()).failed_attempts
-        run = _Run(task, job, args, kwargs, earlier)
+        run = _Run(task, job, args, earlier)
         try:
             if has_receivers("task_started"):
                 await send(run, "task_started")

@@ -1,6 +1,7 @@
 """A task sends its signals only if something would notice them."""
 
 import logging
+from decimal import Decimal
 from importlib import import_module
 from unittest import mock
 
@@ -26,6 +27,20 @@ def connects(value):
 @task
 async def aconnects(value):
     return connects.func(value)
+
+
+@task(max_attempts=2, backoff=0)
+def converts(order, items, error=False):
+    tasks.ran.append("converts")
+    order["total"] = Decimal(order["total"])
+    items.clear()
+    if error:
+        raise LookupError("no such customer")
+
+
+@task(max_attempts=2, backoff=0)
+async def aconverts(order, items, error=False):
+    converts.func(order, items, error)
 
 
 class Receivers(Committing):
@@ -69,6 +84,24 @@ class Receivers(Committing):
         tasks.count.enqueue()
         drain(raise_errors=True)
         assert [result.status for result in heard] == ["SUCCESSFUL"]
+
+    def test_task_that_changes_its_arguments_runs_once_and_its_signal_has_them_as_sent(self):
+        signals.task_finished.connect(receive)
+        for converting in (converts, aconverts):
+            tasks.ran.clear()
+            sent = converting.enqueue({"total": "9.50"}, items=[1, 2])
+            drain(raise_errors=True)
+            assert (refreshed(sent).status, tasks.ran) == ("SUCCESSFUL", ["converts"])
+            result = heard.pop()
+            assert (result.args, result.kwargs) == ([{"total": "9.50"}], {"items": [1, 2]})
+
+    def test_task_that_changes_its_arguments_and_fails_keeps_its_error(self):
+        signals.task_finished.connect(receive)
+        for converting in (converts, aconverts):
+            sent = converting.enqueue({"total": "9.50"}, [1, 2], True)
+            drain()
+            assert [error.exception_class for error in refreshed(sent).errors] == [LookupError] * 2
+            assert heard.pop().args == [{"total": "9.50"}, [1, 2], True]
 
     def test_enabled_logger_gets_both_lines(self):
         for package in PACKAGES:
