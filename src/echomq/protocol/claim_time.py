@@ -18,7 +18,7 @@ def for_put_off(call: Call[RetryReply | None], claimed_ms: int, *, refund: bool)
 
 
 def for_snooze(call: Call[RetryReply | None], claimed_ms: int) -> Call[RetryReply | None]:
-    """Add the claim time to a `put_off` call for a run that has snoozed, and make the call clear the job's stalls."""
+    """Add the claim time to a `put_off` call for a run that has snoozed, and let the call clear the job's stalls."""
     return replace(call, args=(*call.args, claimed_ms, 0, 1))
 
 

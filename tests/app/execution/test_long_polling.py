@@ -1,12 +1,19 @@
 """A job that polls with `Snooze` doesn't wear out its limits for stalls and for unknown jobs."""
 
+import time
+from contextlib import closing
+
 import pytest
 
-from echomq import EchoMQ, Snooze, State
+from echomq import EchoMQ, Snooze, State, current_job, jobs
 from echomq.app.execution import unknown_jobs
 from echomq.protocol.keys import keys
+from echomq.protocol.verbs.lapses import LapseRules, recover
 from support.apps import burst
+from support.frozen_clock import FrozenClock
 from support.resuming import row
+from support.servers import wait_until
+from support.subprocesses import NOTING, Process, noted
 
 
 def poll(account: str = "ada") -> None:
@@ -36,6 +43,65 @@ def test_job_that_is_postponed_without_a_run_keeps_its_stalls(mq, queue):
     job = stalled_once(mq.remote("unknown", queue=queue).enqueue())
     burst(mq)
     assert (row(job)["stalled"], job.state()) == (b"1", State.SCHEDULED)
+
+
+def crash(job):
+    """Claim the job and let its lease expire, as a worker that the job kills would."""
+    job.promote()
+    job.mq.run(jobs.claim(job.queue))
+    job.mq.connection().execute("ZADD", keys(job.queue).active, 1, job.id)
+    assert job.mq.run(recover(job.queue, max_stalled=25, rules=LapseRules(3, 0))).recovered == (job.id,)
+
+
+@pytest.mark.parametrize(("hours_apart", "stalls"), [(0, b"1"), (5, b"1"), (7, None)])
+def test_snooze_keeps_the_stalls_of_a_job_with_five_crashes_within_a_day(start_server, tmp_path, hours_apart, stalls):
+    clock, now_ms = FrozenClock(tmp_path), time.time_ns() // 1_000_000
+    clock.set(now_ms)
+    with EchoMQ(start_server(environment=clock.environment).url) as mq:
+        job, left = mq.job(name="poll")(poll).enqueue(), []
+        for number in range(5):
+            clock.set(now_ms + number * hours_apart * 3_600_000)
+            crash(job)
+            burst(mq)
+            left.append(row(job).get("stalled"))
+        assert (left, job.state()) == ([None] * 4 + [stalls], State.SCHEDULED)
+
+
+def test_failed_attempts_count_towards_the_five_that_keep_a_jobs_stalls(mq):
+    @mq.job(name="flaky", max_attempts=10, backoff=0)
+    def flaky():
+        raise ConnectionError if current_job().failures < 4 else Snooze(hours=1)
+
+    job = flaky.enqueue()
+    burst(mq)
+    crash(job)
+    burst(mq)
+    assert (row(job)["stalled"], job.info().failures, job.state()) == (b"1", 4, State.SCHEDULED)
+
+
+CRASHES = (
+    NOTING
+    + """
+from echomq import Snooze
+
+@mq.job(name="convert", process=True)
+def convert():
+    if (here / "lock").exists():
+        (here / "lock").unlink()
+        raise Snooze(0.001)
+    (here / "lock").touch()
+    note("crashes", 0)
+    os._exit(137)
+"""
+)
+
+
+@pytest.mark.slow
+def test_job_that_snoozes_between_its_crashes_dies(mq, server, queue, tmp_path):
+    job = mq.remote("convert").enqueue()
+    with closing(Process(tmp_path, CRASHES, server, queue)):
+        wait_until(lambda: job.state() == State.DEAD or len(noted(tmp_path / "crashes")) > 7, seconds=50)
+    assert (len(noted(tmp_path / "crashes")), job.state()) == (7, State.DEAD)
 
 
 def test_only_declines_in_a_row_make_an_unknown_job_dead(server, queue, monkeypatch):
