@@ -23,10 +23,11 @@ R = TypeVar("R")
 
 log = logging.getLogger(__name__)
 
-# Celery's options that EchoMQ would misunderstand.
+# Options that would be misunderstood or ignored.
 REFUSED = {"priority": "its order depends on Celery's broker; write echomq_priority, from -100 to 100, largest first"}
 REFUSED_IN_SENDS = REFUSED | {
     "timeout": "it concerns Celery's connection; remove it, or write echomq_timeout to limit the task's time",
+    "own_id": "this file keeps the task id there; write task_id, or dedup to skip a repeated send",
     "retry": "it concerns Celery's connection; remove it",
     "retry_policy": "it concerns Celery's connection; remove it",
 }

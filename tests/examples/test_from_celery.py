@@ -205,6 +205,7 @@ def test_largest_echomq_priority_runs_first_and_options_that_are_none_are_ignore
         ({"priority": 0}, "echomq_priority"),
         ({"retry": False}, "connection; remove it"),
         ({"timeout": 5}, "echomq_timeout"),
+        ({"own_id": "order-7"}, "own_id.*task_id, or dedup"),
         ({"args": "a"}, "a list or a tuple"),
         ({"args": {"value": 1}}, "a list or a tuple"),
         ({"eta": 1_900_000_000}, "countdown"),
