@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import io
 import json
+import os
 import sys
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cache
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import typer
@@ -77,7 +79,7 @@ def run_cli(cli_server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.
         monkeypatch.setattr(sys, "argv", ["echomq", *argv])
         monkeypatch.setattr(sys, "stdin", io.StringIO(answer))
         capsys.readouterr()
-        with pytest.raises(SystemExit) as ended:
+        with pytest.raises(SystemExit) as ended, patch.dict(os.environ):  # `echomq worker` sets ECHOMQ_PROCESS
             program.run()
         result = capsys.readouterr()
         assert "Traceback" not in result.err
