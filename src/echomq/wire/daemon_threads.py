@@ -12,12 +12,19 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import TypeVar
 
+from echomq.wire.gevent_patches import connections_need_their_thread
+
 T = TypeVar("T")
 
 
-def start_thread(work: Callable[[], None], name: str) -> threading.Thread | None:
-    """Run `work` in a thread, or directly if the interpreter is shutting down and cannot start one."""
-    if not sys.is_finalizing():  # Python 3.11 would hang in `start`
+def start_thread(work: Callable[[], None], name: str, *, uses_connector: bool = False) -> threading.Thread | None:
+    """Run `work` in a thread, or directly if the interpreter is shutting down and cannot start one.
+
+    `uses_connector` says that `work` uses the caller's blocking connector. It then also runs directly if gevent has
+    tied that connector to the caller's thread.
+    """
+    must_stay = uses_connector and connections_need_their_thread()
+    if not must_stay and not sys.is_finalizing():  # Python 3.11 would hang in `start`
         with suppress(RuntimeError):
             thread = threading.Thread(target=work, name=name, daemon=True)
             thread.start()
@@ -26,7 +33,7 @@ def start_thread(work: Callable[[], None], name: str) -> threading.Thread | None
     return None
 
 
-def start_call(function: Callable[[], T]) -> Future[T]:
+def start_call(function: Callable[[], T], *, uses_connector: bool = False) -> Future[T]:
     """Call `function` as `start_thread` does, and return the future of its result. The call cannot be cancelled."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
@@ -37,5 +44,5 @@ def start_call(function: Callable[[], T]) -> Future[T]:
         except BaseException as error:  # noqa: BLE001  (it goes to the caller)
             future.set_exception(error)
 
-    start_thread(call, "echomq-call")
+    start_thread(call, "echomq-call", uses_connector=uses_connector)
     return future

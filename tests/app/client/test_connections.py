@@ -10,6 +10,7 @@ from echomq import EchoMQ, InvalidInputError, Worker
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs.results import statuses
 from support import embedded
+from support.apps import live_worker
 from support.servers import Server
 from support.subprocesses import python
 
@@ -110,6 +111,37 @@ send_and_wait()
 """
     done = python("-W", "ignore", "-c", program, ECHOMQ_URL=url)
     assert done.stdout.split() == ["160", "waited"], done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("servers", "unpatched"),
+    [
+        ("server", "thread=False"),
+        ("server", "thread=False, select=False"),
+        ("cluster", "thread=False"),
+        ("sentinels", "thread=False"),
+    ],
+)
+def test_get_with_a_timeout_returns_results_under_gevent_without_patched_threads(
+    request: pytest.FixtureRequest, server: Server, servers: str, unpatched: str
+) -> None:
+    url = request.getfixturevalue(servers).url + ("" if servers == "server" else "?connect_timeout=20")
+    program = f"""
+import gevent.monkey
+gevent.monkey.patch_all({unpatched})
+from echomq import EchoMQ
+from echomq.app.inspect.refused_writes import refusals
+mq = EchoMQ(patience=60)  # `get` limits its reads only if a call may outlast its timeout
+print([mq.remote("double").enqueue(number).get(40) for number in range(10)])
+print(refusals(mq.connection(), [["default"]]))
+"""
+    with EchoMQ(url) as mq:
+        mq.job(name="double")(lambda number: 2 * number)
+        with live_worker(mq):
+            done = python("-c", program, ECHOMQ_URL=url)
+    assert done.stdout.splitlines() == [str(list(range(0, 20, 2))), "{}"], done.stderr
+    assert "Traceback" not in done.stderr
 
 
 async def test_results_larger_than_the_pubsub_buffer_limit_are_fetched_in_chunks(start_server) -> None:

@@ -7,7 +7,6 @@ When no loop can run in a background thread (under gevent, or at program exit), 
 from __future__ import annotations
 
 import logging
-import sys
 import threading
 import time
 from contextlib import suppress
@@ -24,6 +23,7 @@ from echomq.protocol.errors import DisconnectedError, EchoMQError
 from echomq.protocol.replies import State
 from echomq.protocol.verbs import metrics, workers
 from echomq.protocol.verbs.results import JobStatus, statuses
+from echomq.wire.gevent_patches import threads_are_greenlets
 
 log: Final = logging.getLogger("echomq")
 
@@ -49,12 +49,6 @@ def ending(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> J
         return _poll(mq, queue, job_id, left_s)
     wait = warning_if_long(mq.aending(queue, job_id, left_s), job_id, timeout_s)
     return mq.backend.connections.loop_thread.run(wait)
-
-
-def threads_are_greenlets() -> bool:
-    """Return whether gevent has patched `threading`."""
-    monkey = sys.modules.get("gevent.monkey")
-    return monkey is not None and bool(monkey.is_module_patched("threading"))
 
 
 def must_poll() -> bool:

@@ -55,7 +55,7 @@ def read_in_time(mq: Connected, read: Call[T] | Plan[T], timeout_s: float | None
     # A signal handler may have interrupted a call. Another thread would then wait for that call, which cannot go on.
     if limit_s is None or mq.backend.connections.is_used_by_this_thread():
         return mq.run(read)
-    answer = start_call(partial(copy_context().run, lambda: mq.run(read)))
+    answer = start_call(partial(copy_context().run, lambda: mq.run(read)), uses_connector=True)
     if not wait([answer], limit_s).done:
         raise DisconnectedError(f"the server did not answer within {limit_s:g} s", sent=False)
     return answer.result()

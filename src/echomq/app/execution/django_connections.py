@@ -9,13 +9,14 @@ For caches and the script prefix, see `django_scope.py`. For the query of an int
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import AsyncGenerator, Callable, Generator, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
 from functools import cache
 from importlib import import_module
 from typing import Any, Final, TypeVar
+
+from echomq.identity.loaded_modules import loaded
 
 T = TypeVar("T")
 
@@ -28,7 +29,7 @@ _lent: Final = ContextVar[Sequence[Any] | None]("echomq lent connections", defau
 
 def is_set_up() -> bool:
     """Return whether `django.setup()` has run."""
-    registry: Any = sys.modules.get("django.apps")
+    registry = loaded("django.apps")
     return registry is not None and bool(registry.apps.ready)
 
 

@@ -14,6 +14,7 @@ from echomq.app.execution import django_connections
 from echomq.app.execution.django_scope import DjangoScope
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
+from echomq.identity.loaded_modules import loaded
 
 T = TypeVar("T")
 
@@ -24,7 +25,7 @@ def framework_layers() -> list[Layer]:
     if django_connections.is_set_up():
         layers.append(Layer(around=DjangoScope()))
         layers.append(Layer(around=django_connections.in_thread, aaround=django_connections.in_task))
-    flask: Any = sys.modules.get("flask")
+    flask = loaded("flask")
     if flask is not None and flask.has_app_context():
         layers.append(Layer(around=partial(_flask_context, flask.current_app.app_context)))
     return layers

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -28,6 +27,7 @@ from echomq.app.jobs.resuming.transactions import OpenTransaction
 from echomq.app.jobs.retry_snooze_discard import Discard, Suspended, warn_if_instruction
 from echomq.app.payload.encoding import Envelope, decode
 from echomq.identity.callables import is_awaitable
+from echomq.identity.loaded_modules import loaded
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken, current
 from echomq.runtime.outcomes import DONE, Bury, Done, Outcome, Retry, is_last_attempt
@@ -121,7 +121,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
 
     def note_dependencies(self, values: Collection[object]) -> None:
         """See `ContextSource`."""
-        if "sqlalchemy.orm" in sys.modules:  # otherwise the app has no sessions, and SQLAlchemy may not be installed
+        if loaded("sqlalchemy.orm"):  # otherwise the app has no sessions, and SQLAlchemy may not be installed
             from echomq.app.jobs.resuming.session_writes import watch
 
             self.sessions = [found for value in values if (found := watch(value)) is not None]

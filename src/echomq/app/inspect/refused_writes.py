@@ -27,7 +27,9 @@ def refusals(conn: Connector, by_primary: Sequence[Sequence[str]]) -> dict[str, 
     ignored.
     """
     # Ask all primaries at once, because each one that lacks a replica takes a second to answer.
-    checks = [start_call(partial(_refusals_of_primary, conn, queues)) for queues in by_primary or [[""]]]
+    checks = [
+        start_call(partial(_refusals_of_primary, conn, queues), uses_connector=True) for queues in by_primary or [[""]]
+    ]
     return {queue: sentence for check in checks for queue, sentence in check.result().items()}
 
 

@@ -87,14 +87,13 @@ class Address:
 
 def address_of(mq: App) -> Address | None:
     """Return the address of `mq`, or None if it is not a global of an importable module."""
-    job_modules = [
-        module for job in mq.jobs.values() if (module := sys.modules.get(job.function.__module__)) is not None
-    ]
+    names = dict.fromkeys(job.function.__module__ for job in mq.jobs.values())
+    job_modules = [module for name in names if (module := sys.modules.get(name)) is not None]
     targets = (
         f"{name}:{path}"
-        for module in dict.fromkeys([*job_modules, *sys.modules.values()])
-        if (name := _importable(module)) is not None
+        for module in (*job_modules, *sys.modules.values())
         for path in _names(module, mq)
+        if (name := _importable(module)) is not None
     )
     if (target := TARGETS.get(mq) or next(targets, None)) is None:
         return None
@@ -109,21 +108,21 @@ def address_of(mq: App) -> Address | None:
 
 
 def _names(module: ModuleType, mq: App) -> Iterator[str]:
-    # A module can replace its `__dict__` with anything, or change it while we iterate.
+    # `sys.modules` may hold any object, and its `__dict__` may change while we iterate. `vars` would make a lazy module
+    # load itself.
     with suppress(Exception):
-        yield from [name for name, value in vars(module).items() if value is mq and name.isidentifier()]
+        contents = object.__getattribute__(module, "__dict__")
+        yield from [name for name, value in contents.items() if value is mq and name.isidentifier()]
 
 
 def _importable(module: ModuleType) -> str | None:
     """Return the name to import a module by, or None if it was created dynamically."""
-    name = getattr(module, "__name__", None)
-    if not isinstance(name, str):
-        return None
-    if name in ("__main__", "__mp_main__"):
-        name = script_module(module)
-    elif getattr(module, "__spec__", None) is None:
-        return None
-    return name if name is not None and MODULE.fullmatch(name) else None
+    with suppress(Exception):  # a stub may lack these attributes, or raise anything
+        is_script = module.__name__ in ("__main__", "__mp_main__")
+        name = script_module(module) if is_script else module.__spec__ and module.__name__
+        if name and MODULE.fullmatch(name):
+            return name
+    return None
 
 
 def load_app(target: str) -> App:

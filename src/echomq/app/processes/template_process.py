@@ -23,6 +23,7 @@ from typing import Final, NoReturn
 from echomq._system import system
 from echomq.app.processes.inherited_connections import InheritedConnections
 from echomq.app.processes.template import MESSAGE_BYTES, REPORT_BYTES, Template, kill_group
+from echomq.identity.loaded_modules import loaded
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -122,6 +123,7 @@ class _TemplateLoop:
             child.status.close()
             with suppress(PermissionError):
                 os.kill(pid, child.death_signal)
+        assert hasattr(os, "waitid")  # macOS may lack it, but only Linux has a template
         if not child.has_exited and (end := os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)):
             child.has_exited = True
             if child.death_signal == signal.SIGKILL:
@@ -158,7 +160,7 @@ class _TemplateLoop:
         os.close(status)
         self._connections.drop()  # a library's thread in the template may have connected again
         signal.pthread_sigmask(signal.SIG_SETMASK, self._mask)
-        if (numpy_random := sys.modules.get("numpy.random")) is not None:
+        if (numpy_random := loaded("numpy.random")) is not None:
             numpy_random.seed()  # after a fork, Python reseeds only the generator of `random`
         return self._main(Template(socket.socket(fileno=requests)), list(fds))
 

@@ -6,13 +6,13 @@ Celery follows that setting, so users expect it here too. But a new default woul
 from __future__ import annotations
 
 import logging
-import sys
 from datetime import datetime
-from typing import Any, Final
+from typing import Final
 from weakref import WeakSet
 
 from echomq.app.client.client import Client
 from echomq.app.schedules.schedule_options import Timing
+from echomq.identity.loaded_modules import loaded
 
 _log: Final = logging.getLogger("echomq")
 
@@ -26,7 +26,7 @@ def zone_warning(mq: Client, timing: Timing, job: str) -> str | None:
     """Return the warning for a schedule of `job` that ignores Django's `TIME_ZONE`, or None if there is none."""
     if not timing.uses_default_zone or mq not in APPS_WITHOUT_ZONE:
         return None
-    conf: Any = sys.modules.get("django.conf")
+    conf = loaded("django.conf")
     if conf is None or not conf.settings.configured or not _differs_from_utc(name := conf.settings.TIME_ZONE):
         return None
     return (

@@ -125,7 +125,7 @@ class BlockingRouter:
         self._threads -= {thread for thread in tuple(self._threads) if not thread.is_alive()}
         if len(self._threads) >= _MAX_THREADS:
             return False
-        if (thread := start_thread(work, "echomq-cluster")) is not None:
+        if (thread := start_thread(work, "echomq-cluster", uses_connector=True)) is not None:
             self._threads.add(thread)
             thread.join(0 if self.slots.home.lasted_s() else HOME_WAIT_S)
         return True

@@ -7,7 +7,6 @@ nothing to lose and may never commit.
 from __future__ import annotations
 
 import re
-import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, cast
@@ -16,6 +15,7 @@ from sqlalchemy import Connection, event, util
 from sqlalchemy.orm import Session, SessionTransaction, scoped_session
 
 from echomq.app.jobs.resuming.transactions import OpenTransaction, Transaction, end_transactions
+from echomq.identity.loaded_modules import loaded
 
 await_in_greenlet: Final[Callable[[Awaitable[Any]], Any]] = getattr(util, "await_", None) or util.await_only
 """SQLAlchemy's function for awaiting a coroutine from the blocking code that it runs for an async session.
@@ -33,7 +33,7 @@ _WRITE: Final = re.compile(
 def watch(value: object) -> OpenTransaction | None:
     """Start tracking a dependency if it is a SQLAlchemy session of any kind."""
     kind, given = type(value), cast("Any", value)  # not isinstance(), which would evaluate a lazy proxy
-    asynchronous: Any = sys.modules.get("sqlalchemy.ext.asyncio")
+    asynchronous = loaded("sqlalchemy.ext.asyncio")
     if issubclass(kind, scoped_session) or (asynchronous and issubclass(kind, asynchronous.async_scoped_session)):
         return watch(given())
     if asynchronous and issubclass(kind, asynchronous.AsyncSession):

@@ -5,10 +5,11 @@ Django is not imported unless the app has set it up. SQLAlchemy's side is `sessi
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from typing import Any, Final
 from weakref import WeakKeyDictionary
+
+from echomq.identity.loaded_modules import loaded
 
 
 class Transaction:
@@ -89,8 +90,8 @@ class _CommitHook:
 
 def atomic_blocks() -> list[Transaction]:
     """Return the innermost atomic block of each of this thread's Django connections that is in one."""
-    registry: Any = sys.modules.get("django.apps")
-    if registry is None or not registry.apps.ready or (db := sys.modules.get("django.db")) is None:
+    registry = loaded("django.apps")
+    if registry is None or not registry.apps.ready or (db := loaded("django.db")) is None:
         return []
     return [
         _innermost(connection) for connection in db.connections.all(initialized_only=True) if _will_commit(connection)

@@ -74,6 +74,6 @@ def source_digest(package: str) -> str:
     modules = [module for name, module in sorted(sys.modules.copy().items()) if name.partition(".")[0] == package]
     digest = sha256()
     for module in modules or [sys.modules["__main__"]]:
-        with suppress(OSError):
+        with suppress(Exception):  # the file may be gone, and `sys.modules` may hold any object
             digest.update(Path(getattr(module, "__file__", None) or "").read_bytes())
     return digest.hexdigest()[:12]

@@ -17,10 +17,10 @@ from traceback import walk_tb
 from typing import Any, Final, NoReturn
 
 from echomq._system import system
-from echomq.app.client.blocking_wait import threads_are_greenlets
 from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
 from echomq.identity.errors import InvalidInputError
 from echomq.runtime import fork_guard
+from echomq.wire.gevent_patches import threads_are_greenlets
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -101,6 +101,7 @@ def _is_safe_to_fork() -> bool:
         threads = len(list(Path("/proc/self/task").iterdir()))
     except OSError:
         return False
+    assert hasattr(os, "waitid")  # macOS may lack it, but has no /proc either
     try:
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     except ChildProcessError:

@@ -1,0 +1,20 @@
+"""Finds out whether the program uses a library, without importing that library."""
+
+from __future__ import annotations
+
+import sys
+from importlib.machinery import ModuleSpec
+from typing import Any
+
+
+def loaded(name: str) -> Any:
+    """Return the module of this name if the program has imported it, or else None.
+
+    `sys.modules` may hold any object, such as a test's stub for a heavy library. Only an imported module counts.
+    """
+    if (module := sys.modules.get(name)) is None:
+        return None
+    try:
+        return module if isinstance(module.__spec__, ModuleSpec) else None
+    except Exception:  # noqa: BLE001  (a stub or a lazy module may raise anything)
+        return None

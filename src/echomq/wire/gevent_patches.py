@@ -1,0 +1,23 @@
+"""Asks gevent what it has patched, without importing it."""
+
+from __future__ import annotations
+
+from echomq.identity.loaded_modules import loaded
+
+
+def threads_are_greenlets() -> bool:
+    """Return whether gevent has patched `threading`."""
+    return _is_patched("threading")
+
+
+def connections_need_their_thread() -> bool:
+    """Return whether a blocking connection works only in the thread that opened it.
+
+    That is so after `patch_all(thread=False)`: gevent's sockets and poll objects belong to one thread's event loop.
+    """
+    return (_is_patched("select") or _is_patched("socket")) and not threads_are_greenlets()
+
+
+def _is_patched(module: str) -> bool:
+    monkey = loaded("gevent.monkey")
+    return monkey is not None and bool(monkey.is_module_patched(module))
