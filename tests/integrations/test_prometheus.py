@@ -361,6 +361,17 @@ def test_refused_writes_are_reported_for_every_queue_and_blame_no_worker(start_s
         assert b"cmdstat_del" not in client.execute("INFO", "commandstats")
 
 
+def test_full_server_that_lacks_its_replica_is_reported_with_both_problems(start_server, monkeypatch):
+    monkeypatch.setattr(replication, "_WAIT_S", 0.05)
+    server = start_server()
+    with server.client() as client, EchoMQ(server.url) as mq, EchoMQ(server.url, replicas=1) as watched:
+        mq.remote("work", queue="mail").enqueue()
+        client.execute("CONFIG", "SET", "maxmemory", 1)
+        found = scraper(watched)()
+        client.execute("CONFIG", "SET", "maxmemory", 0)
+    assert problems_in(found) == {("mail", "server_full"), ("mail", "writes_refused")}
+
+
 def test_each_primary_of_a_cluster_gets_one_write_check(cluster):
     refusing = cluster.primaries[0]
     queues = [cluster.queue_on(node, prefix) for node in cluster.primaries for prefix in "ab"]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from echomq import EchoMQ, current_job, flow, results
+from echomq import EchoMQ, current_job, flow, may_fail, results
 from echomq.errors import EagerError, NoResultError
 from support.apps import burst
 
@@ -60,6 +60,14 @@ def check_flow(mq, queue):
 
 def test_waiting_parent_keeps_the_results_of_forgotten_children(mq, server, queue):
     assert keys_of(server, check_flow(mq, queue)) == []
+
+
+def test_forgetting_a_parent_deletes_the_errors_of_children_that_may_fail(mq, server):
+    divide = mq.job(name="divide", max_attempts=1)(lambda by: 1 / by)
+    parent = flow(divide.s(1), [may_fail(divide.s(0))]).enqueue().job
+    burst(mq)
+    assert any(key.endswith(b":unsuccessful") for key in keys_of(server, parent))
+    assert (parent.forget(), keys_of(server, parent)) == (True, [])
 
 
 @pytest.mark.slow

@@ -1,5 +1,6 @@
 """A job that polls with `Snooze` doesn't wear out its limits for stalls and for unknown jobs."""
 
+import asyncio
 import time
 from contextlib import closing
 
@@ -10,6 +11,7 @@ from echomq.app.execution import unknown_jobs
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs.lapses import LapseRules, recover
 from support.apps import burst
+from support.consumer_scene import until
 from support.frozen_clock import FrozenClock
 from support.resuming import row
 from support.servers import wait_until
@@ -102,6 +104,22 @@ def test_job_that_snoozes_between_its_crashes_dies(mq, server, queue, tmp_path):
     with closing(Process(tmp_path, CRASHES, server, queue)):
         wait_until(lambda: job.state() == State.DEAD or len(noted(tmp_path / "crashes")) > 7, seconds=50)
     assert (len(noted(tmp_path / "crashes")), job.state()) == (7, State.DEAD)
+
+
+async def test_stalled_job_that_waits_for_its_turn_keeps_its_stalls(mq, queue, working):
+    may_end = asyncio.Event()
+
+    @mq.job(name="holds")
+    async def holds() -> None:
+        await may_end.wait()
+
+    sent = [stalled_once(await holds.aenqueue()) for _ in range(2)]
+    # One slot stays free of stalled jobs, so one of the two must wait.
+    async with working(queues=[queue], concurrency=2) as worker:
+        await until(lambda: any(consumer.tally.snoozed for consumer in worker.consumers))
+        stalls = [(row(job).get("stalled"), row(job).get("stalled_alone")) for job in sent]
+        may_end.set()
+    assert stalls == [(b"1", b"1")] * 2
 
 
 def test_only_declines_in_a_row_make_an_unknown_job_dead(server, queue, monkeypatch):

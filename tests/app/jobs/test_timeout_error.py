@@ -8,6 +8,7 @@ import pytest
 from echomq import Cancelled, EchoMQ, Retry, Suspended, TimeLimitExceeded
 from echomq.errors import JobCancelledError, JobDefinitionError
 from support.cleanup_jobs import said_in, starting_workers
+from support.servers import wait_until
 
 CLEANS = {"process": True, "cleanup": 30}
 
@@ -108,6 +109,25 @@ mq.job(name="group", discard_on=TimeoutError, **limited | dict(max_attempts=2))(
     assert start(more, "--burst").wait() == 0
     assert (job.state(), said_in(tmp_path)) == ("dead", ["hook TimeoutError False"])
     assert ", in blocks\n" in job.info().error
+
+
+@pytest.mark.slow
+def test_cancel_raises_cancelled_in_a_function_that_has_a_timeout_error(start, mq, tmp_path):
+    more = """
+@mq.job(name="hangs", **limited | dict(timeout=3600))
+def hangs():
+    try:
+        hang()
+    except BaseException as error:
+        say(type(error).__name__)
+        raise
+"""
+    job = mq.remote("hangs").enqueue()
+    worker = start(more, "--burst")
+    wait_until((tmp_path / "ready").exists)
+    job.cancel()
+    assert worker.wait() == 0
+    assert (said_in(tmp_path), job.state()) == (["Cancelled", "hook Cancelled False"], "dead")
 
 
 @pytest.mark.slow

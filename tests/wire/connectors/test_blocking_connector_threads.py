@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import socket
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from typing import Any
 
 import pytest
@@ -13,8 +15,10 @@ import pytest
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import DisconnectedError, EchoMQError, ServerError
 from echomq.wire import Connector, connect
+from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.resp import raw
 from support.own_scripts import count
+from support.proxy import Proxy
 from support.servers import Server, wait_until
 from support.signals import HandlerError, raise_handler_error, signal_handler
 
@@ -148,6 +152,32 @@ def test_interrupted_sender_fails_other_callers_but_the_connector_stays_usable(s
         ringer.join()
         holder.join()
         assert conn.run(echo("next")) == b"next"
+
+
+def test_sender_interrupted_while_it_reconnects_fails_every_call_of_another_threads_run_many(
+    server: Server, queue: str
+) -> None:
+    key = f"emq:{{{queue}}}:n"
+    read = raw("GET", key)  # a read whose reply is lost doesn't fail yet: the sender reconnects to repeat it
+    reading: list[Future[list[Reply | EchoMQError]]] = []
+
+    class Interrupting(Proxy):
+        def before_request(self, client: socket.socket, data: bytes) -> None:
+            if b"HELLO" in data and not reading:  # the main thread has the lock, and will send the backlog too
+                reading.append(pool.submit(conn.run_many, [read] * 3))
+                wait_until(lambda: conn._backlog, what="the other thread's calls wait")
+            elif key.encode() in data:
+                self.lose_next_reply()
+            elif b"HELLO" in data:
+                ring()
+
+    with signal_handler(raise_handler_error) as ring, ThreadPoolExecutor(1) as pool, Interrupting(server) as proxy:
+        options = ConnectorOptions(timeout=NEVER_S, connect_timeout=NEVER_S, call_timeout=NEVER_S, lease_node=False)
+        # Closing ends a call that was left waiting, but with another error.
+        with closing(Connector(proxy.url, options)) as conn, pytest.raises(HandlerError):
+            conn.run(read)
+    errors = reading[0].result()
+    assert [(type(each), "interrupted" in str(each)) for each in errors] == [(DisconnectedError, True)] * 3
 
 
 def test_a_signal_handler_may_call_while_its_thread_waits_for_the_connection(server: Server, queue: str) -> None:
