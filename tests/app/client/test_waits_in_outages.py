@@ -41,6 +41,14 @@ def test_many_waits_time_out_although_the_app_would_wait_for_its_server(start_se
         assert {type(wait.exception()) for wait in waits} == {ResultTimeoutError}
 
 
+def test_get_returns_a_stored_result_although_reading_it_takes_longer_than_the_timeout(server, queue):
+    with EchoMQ(server.url, default_queue=queue) as mq, server.client() as client:
+        job = mq.job(name="hello")(lambda: "stored").enqueue()
+        burst(mq)
+        client.execute("CLIENT", "PAUSE", 50)
+        assert job.get(0.001) == "stored"
+
+
 @pytest.mark.parametrize("way", WAITS)
 def test_timeout_of_zero_raises_the_connections_error(start_server, way):
     server = start_server()
