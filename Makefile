@@ -1,7 +1,7 @@
 # EchoMQ for Python. Needs only make and Python 3.11 or newer; everything else goes into build/.
 # Another Python than the first that is found: make PYTHON=/path/to/python3 test
 
-.PHONY: help demo dash docs test test-slow test-all test-windows check pins bench chaos faults native native-check differential storm fuzz dist clean
+.PHONY: help demo dash docs test test-slow test-all test-windows test-arm check pins bench chaos faults native native-check differential storm fuzz dist clean
 # The targets share build/venv.
 .NOTPARALLEL:
 
@@ -22,9 +22,11 @@ help:
 	@echo "make dash    open the dashboard on a made-up shop, with a server and a worker of its own; OUTAGE=1 lets its mail fail"
 	@echo "make docs    build the manual as a site, in build/site"
 	@echo "make test    ruff, mypy, import-linter and every test that is not marked slow"
+	@echo "make test ONLY=tests/cli   those tests of one folder or file, without the checks"
 	@echo "make test-slow [ONLY=tests/cli]   the tests that are marked slow"
 	@echo "make test-all   both, then basedpyright, the wheel, the site, and repeats on other servers and the newest Python"
 	@echo "make test-windows   a short suite on a Python for Windows; needs Wine and micromamba"
+	@echo "make test-arm   the first job, the demo and the conformance suite on emulated ARM; needs Debian on x86-64"
 	@echo "make check   only the checks: ruff, mypy, basedpyright, import-linter"
 	@echo "make pins    renew pins.txt, the versions of the tools and libraries that make installs"
 	@echo "make bench   the speed of this tree beside other job queues; bench/README.md has its options"
@@ -51,7 +53,7 @@ docs:
 
 test:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv quick
-	@sh .ci/test
+	@sh .ci/test $(ONLY)
 
 test-slow:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv dev
@@ -64,6 +66,10 @@ test-all: test test-slow
 test-windows:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv test
 	@sh .ci/windows
+
+test-arm:
+	@PYTHON="$(PYTHON)" sh .ci/venv build/venv runtime
+	@sh .ci/arm
 
 pins:
 	@PYTHON="$(PYTHON)" sh .ci/pins

@@ -175,6 +175,7 @@ def test_venv_script_says_what_to_install_if_no_python_is_suitable(tmp_path: Pat
     assert done.returncode == 1
     assert "Python 3.11 or newer" in done.stderr
     assert "python3-venv" in done.stderr
+    assert "macOS" in done.stderr
 
 
 def test_every_example_is_run_by_a_test() -> None:

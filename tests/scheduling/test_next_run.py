@@ -16,6 +16,7 @@ from echomq.identity.times import utc_datetime
 from echomq.scheduling.cron_syntax import parse_cron
 from echomq.scheduling.next_run import CronSlots, PeriodSlots
 from echomq.scheduling.time_zones import zone
+from support.requirements import require_linux
 
 BERLIN, NEW_YORK, LORD_HOWE = "Europe/Berlin", "America/New_York", "Australia/Lord_Howe"
 
@@ -172,6 +173,8 @@ def test_unrecognizable_time_zone_is_rejected_without_a_suggestion(name: str) ->
     ],
 )
 def test_misspelled_time_zone_is_rejected_with_the_nearest_name(name: str, nearest: str) -> None:
+    if name == nearest.lower():
+        require_linux("a file system in which case matters")
     with pytest.raises(InvalidInputError, match=f"not an IANA time zone; nearest: .*{nearest}"):
         zone(name)
 

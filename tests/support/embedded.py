@@ -160,7 +160,8 @@ def copy_folder(source: Path, target: Path) -> None:
 @contextlib.contextmanager
 def folder(name: str = "ho me ü") -> Iterator[Path]:
     """Yield a folder path that is short enough for a socket. Afterwards, stop its server and remove it."""
-    root = Path(tempfile.mkdtemp(prefix="emq-"))
+    # On macOS, $TMPDIR is long and /tmp is a link. The server resolves links, and tests compare its paths with this one.
+    root = Path(tempfile.mkdtemp(prefix="emq-", dir="/tmp")).resolve()
     home = root / name
     try:
         yield home
