@@ -24,6 +24,7 @@ mq.job(name="process", process=True)(collector)
 
 
 @pytest.mark.parametrize("processes", ["1", pytest.param("2", marks=pytest.mark.slow)])
+@pytest.mark.usefixtures("fresh_interpreters")
 def test_app_is_imported_with_gc_enabled_and_may_disable_it(server, tmp_path, processes):
     (tmp_path / "tasks.py").write_text(TASKS)
     with EchoMQ(server.url) as mq:

@@ -28,14 +28,21 @@ def texts_of(node: ast.AST) -> list[str]:
 
 
 @cache
-def texts() -> list[str]:
-    return [text for path in (ROOT / "src").rglob("*.py") for text in texts_of(ast.parse(path.read_bytes()))]
+def sources() -> list[str]:
+    return [path.read_text(encoding="utf-8") for path in (ROOT / "src").rglob("*.py")]
+
+
+@cache
+def texts_in(source: str) -> list[str]:
+    return texts_of(ast.parse(source))
 
 
 def is_in_the_source(quote: str) -> bool:
     """Whether one string has all of `quote`, with a placeholder for each `...`."""
     pattern = re.compile(r"(?:\{\}|%[a-z])".join(map(re.escape, quote.split("..."))))
-    return any(map(pattern.search, texts()))
+    words = re.findall(r"\w+", quote)
+    likely = (source for source in sources() if all(word in source for word in words))  # parsing takes much longer
+    return any(pattern.search(text) for source in likely for text in texts_in(source))
 
 
 def test_every_log_message_entry_starts_with_the_quoted_message() -> None:

@@ -193,12 +193,17 @@ def _ours(kind: type, member: str) -> bool:
     return owner.__module__.split(".")[0] not in sys.stdlib_module_names
 
 
+@cache
+def _syntax_tree(kind: type) -> ast.Module:
+    return ast.parse(textwrap.dedent(inspect.getsource(kind)))
+
+
 def _attributes(name: str, kind: type) -> Iterator[Member]:
     """What its instances are declared to have, or are given by its own methods."""
     for each in kind.__mro__:
         if not each.__module__.startswith("echomq."):
             continue
-        for node in ast.walk(ast.parse(textwrap.dedent(inspect.getsource(each)))):
+        for node in ast.walk(_syntax_tree(each)):
             match node:
                 case ast.Attribute(value=ast.Name(id="self"), attr=attribute, ctx=ast.Store()):
                     gives: AbstractSet[type] = frozenset()

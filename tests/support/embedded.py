@@ -160,7 +160,7 @@ def copy_folder(source: Path, target: Path) -> None:
 @contextlib.contextmanager
 def folder(name: str = "ho me ü") -> Iterator[Path]:
     """Yield a folder path that is short enough for a socket. Afterwards, stop its server and remove it."""
-    # On macOS, $TMPDIR is long and /tmp is a link. The server resolves links, and tests compare its paths with this one.
+    # On macOS, $TMPDIR is long and /tmp is a link. Tests compare this path with the server's resolved one.
     root = Path(tempfile.mkdtemp(prefix="emq-", dir="/tmp")).resolve()
     home = root / name
     try:

@@ -20,6 +20,7 @@ import echomq
 from echomq.app.processes.app_loader import Address
 from echomq.app.worker.lifecycle.preload import preloaded
 from support.embedded import alive
+from support.forked_programs import ForkedProgram, may_fork
 from support.machine_load import stretched
 from support.servers import Server, wait_until
 
@@ -75,9 +76,16 @@ def python(*args: str, folder: Path | None = None, **environment: str) -> subpro
     )
 
 
+def forked_python(*args: str, folder: Path | None = None, **environment: str) -> subprocess.CompletedProcess[str]:
+    """Like `python` for a module or a script, but quicker, because EchoMQ is already imported."""
+    if not may_fork():
+        return python(*args, folder=folder, **environment)
+    return ForkedProgram(args, folder, os.environ | {"PYTHONPATH": SOURCE} | environment).run(stretched(50))
+
+
 def cli(*args: str, folder: Path | None = None, **environment: str) -> subprocess.CompletedProcess[str]:
     """Run the `echomq` command to completion."""
-    return python("-m", "echomq.cli", *args, folder=folder, **environment)
+    return forked_python("-m", "echomq.cli", *args, folder=folder, **environment)
 
 
 class Process:
@@ -97,16 +105,16 @@ class Process:
         (folder / "tasks.py").write_text(tasks)
         if os.environ.get(PRELOAD) and {"worker", "echomq_worker"} & {*command} and "--reload" not in options:
             options = (*options, "--preload")
-        self.process = subprocess.Popen(
-            [sys.executable, *command, *options],
-            cwd=folder,
-            env=os.environ
-            | {"ECHOMQ_URL": server.url if url is None else url, "QUEUE": queue, "PYTHONPATH": PATIENT_SOURCE}
-            | ({"ECHOMQ_HOME": home} if home else {}),
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
+        environment = {"ECHOMQ_URL": server.url if url is None else url, "QUEUE": queue, "PYTHONPATH": PATIENT_SOURCE}
+        environment = os.environ | environment | ({"ECHOMQ_HOME": home} if home else {})
+        words, pipe = [*command, *options], subprocess.PIPE
+        # `--preload` forks the worker as it is after its own imports, so such a worker is never a fork itself.
+        if words[:2] == ["-m", "echomq.cli"] and "--preload" not in words and may_fork():
+            self.process = ForkedProgram(words, folder, environment)
+        else:
+            self.process = subprocess.Popen(
+                [sys.executable, *words], cwd=folder, env=environment, stdout=pipe, stderr=pipe, text=True
+            )
         self.lines: queues.Queue[str] = queues.Queue()
         self.log = ""
         self._readers = [threading.Thread(target=read, daemon=True) for read in (self._read_out, self._read_log)]

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from support.servers import Server
-from support.subprocesses import python
+from support.subprocesses import forked_python
 
 START = """
 import asyncio, json, os, sys, threading
@@ -47,7 +47,7 @@ work = store.s(0)
 def run(server: Server, queue: str, tmp_path: Path):
     def run(program: str, **environment: str):
         (tmp_path / "tasks.py").write_text(program)
-        done = python("tasks.py", folder=tmp_path, ECHOMQ_URL=server.url, QUEUE=queue, **environment)
+        done = forked_python("tasks.py", folder=tmp_path, ECHOMQ_URL=server.url, QUEUE=queue, **environment)
         assert done.returncode == 0, done.stderr
         return json.loads(done.stdout)
 

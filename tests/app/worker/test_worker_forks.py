@@ -14,6 +14,8 @@ from support.embedded import alive
 from support.servers import Server, wait_until
 from support.subprocesses import NOTING, Process, noted, python
 
+pytestmark = pytest.mark.usefixtures("fresh_interpreters")
+
 TASKS = (
     NOTING
     + """

@@ -13,7 +13,7 @@ from support.privileges import UNSHARE_PIDS
 from support.servers import Server, wait_until
 from support.subprocesses import NOTING, Process, python
 
-pytestmark = pytest.mark.chaos
+pytestmark = [pytest.mark.chaos, pytest.mark.usefixtures("fresh_interpreters")]
 
 TASKS = (
     NOTING

@@ -91,7 +91,7 @@ def address_of(mq: App) -> Address | None:
     job_modules = [module for name in names if (module := sys.modules.get(name)) is not None]
     targets = (
         f"{name}:{path}"
-        for module in (*job_modules, *sys.modules.values())
+        for module in (*job_modules, *_all_modules())
         for path in _names(module, mq)
         if (name := _importable(module)) is not None
     )
@@ -105,6 +105,10 @@ def address_of(mq: App) -> Address | None:
         test_prefix=mq.backend.test_prefix,
         under_test=mq.backend.test is not None,
     )
+
+
+def _all_modules() -> list[ModuleType]:
+    return list(sys.modules.values())  # a copy, because another thread may import during the search
 
 
 def _names(module: ModuleType, mq: App) -> Iterator[str]:
