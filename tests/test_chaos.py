@@ -85,6 +85,7 @@ SOUND = [
 ]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("kind", "more", "dead"),
     [

@@ -39,6 +39,7 @@ def test_importing_echomq_loads_no_heavy_modules() -> None:
     assert out.stdout.strip() == "[]"
 
 
+@pytest.mark.repeated
 def test_sender_does_not_import_the_handles_of_schedules_but_their_hints_resolve() -> None:
     code = """if True:
         import sys, typing, echomq

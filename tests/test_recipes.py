@@ -154,6 +154,7 @@ def test_nightly_report_check_passes_only_after_a_recent_success(recipe, server,
     assert nightly.is_overdue(datetime.now(UTC) + timedelta(hours=28))
 
 
+@pytest.mark.repeated
 def test_each_user_gets_one_digest_at_eight_in_their_zone_even_if_the_plan_runs_twice(recipe, server):
     app = recipe("daily-digest")
     zones = ["Europe/Berlin", "Asia/Kathmandu", "Pacific/Kiritimati", "America/St_Johns"]
@@ -239,6 +240,7 @@ def test_each_process_loads_the_model_once(recipe, server, tmp_path, monkeypatch
         assert app.embed.enqueue("tea").get(0).tolist() == [1, 1]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("second", ["approved", "another amount", "unanswered"])
 def test_the_agent_executes_exactly_what_was_approved(recipe, server, capsys, second):
     agent, proposals, printed = recipe("agent-with-approvals"), [], ""

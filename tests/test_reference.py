@@ -164,6 +164,7 @@ def test_docstring_examples_are_found_and_fit_80_columns() -> None:
     assert [name for name, example in EXAMPLES if max(map(len, example.splitlines())) > 80] == []
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("example", [pytest.param(example, id=name) for name, example in EXAMPLES])
 def test_every_docstring_example_and_its_jobs_run_without_failures(
     example: str, server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

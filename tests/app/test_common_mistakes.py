@@ -48,6 +48,7 @@ def send(mq):
     return send
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("host", ["worker", "drain", "eager"])
 @pytest.mark.parametrize(
     "options", [{}, {"result_ttl": 0}, {"codec": Compressing()}], ids=["default", "no result", "codec"]

@@ -71,6 +71,7 @@ def send_file(run_cli, shop, tmp_path, monkeypatch):
     return send_file
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("job", ["untyped", "typed"])
 @pytest.mark.parametrize("text", ["", "NaN", "-Infinity", "1,", "// note\n{}", "```json\n{}\n```", "[1,]"])
 def test_invalid_json_file_is_sent_as_text_with_a_warning(send_file, job, text):

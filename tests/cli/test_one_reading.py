@@ -104,6 +104,7 @@ def test_remove_with_only_a_lane_filter_deletes_only_pending_jobs(mq: EchoMQ, sh
     assert run_cli("jobs", "--lane", "acme", "--retry", "--yes", "--json").json["jobs"] == 1
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("settings", "paused", "claimable", "held"),
     [

@@ -49,6 +49,7 @@ def test_argument_table_covers_every_command_with_a_json_flag(run_cli: Any) -> N
     } == set(ARGUMENTS)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("command", [name for name in ARGUMENTS if name not in ("demo", "cron")])
 def test_unreachable_server_is_reported_in_json(command: str, run_cli: Any) -> None:
     reply = error_of(run_cli(command, *ARGUMENTS[command], "--json"), 1)
@@ -56,6 +57,7 @@ def test_unreachable_server_is_reported_in_json(command: str, run_cli: Any) -> N
     assert "nowhere" in reply["error"]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("command", ARGUMENTS)
 @pytest.mark.parametrize("wrong", [("--no-such-option",), ("a", "b", "c", "d")])
 def test_a_wrong_command_line_is_reported_in_json(command: str, wrong: tuple[str, ...], run_cli: Any) -> None:

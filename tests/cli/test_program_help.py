@@ -76,6 +76,7 @@ def test_command_walk_finds_every_command_and_subcommand() -> None:
     assert ("module", "path") in PATHS
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("path", PATHS, ids=lambda path: " ".join(("echomq", *path)))
 def test_every_help_page_has_examples_that_parse(path: tuple[str, ...]) -> None:
     lines = examples(helped(*path))

@@ -58,6 +58,7 @@ def test_connection_indexes_a_queue_only_once(shop: Any) -> None:
     assert shop.calls()["eval"] == 1
 
 
+@pytest.mark.repeated
 @large
 def test_unindexed_queues_are_found_by_a_full_scan_first_then_incrementally(run_cli: Any, shop: Any) -> None:
     for n in range(20):
@@ -108,6 +109,7 @@ def test_deleted_queue_is_hidden_at_once_and_removed_from_the_index_later(shop: 
     assert shop.raw.execute("HKEYS", INDEX) == [shop.queue.encode()], "its sender would not list it again yet"
 
 
+@pytest.mark.table
 @large
 @pytest.mark.parametrize("obstacle", ["replica", "full", "reader", "no access", "wrong type"])
 def test_queues_are_found_where_the_index_cannot_be_written(

@@ -26,6 +26,7 @@ LINES = (
 )
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     "rest", [":sesame@{}", "sesame@{}", "ada:open/'=sesame\\@@{}", "ada:open sesame@{}", "{}?password=sesame"]
 )

@@ -61,6 +61,7 @@ def _loops_for_ever(scene: ScenarioQueue) -> None:
     scene.target.run_async(asyncio.Event().wait())
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("endless", [_calls_for_ever, _loops_for_ever])
 def test_scenario_over_its_time_limit_fails_and_is_stopped(
     server: Server, target: ServerUnderTest, endless: Callable[[ScenarioQueue], None]

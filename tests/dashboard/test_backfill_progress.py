@@ -41,6 +41,7 @@ def backfilled(mq, text="", **options):
     return jobs
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("options", [{}, {"lane": "acme", "lane_limit": 1}], ids=["own lane", "shared lane"])
 def test_schedule_page_counts_remaining_runs_and_links_to_failed_ones(mq, options):
     jobs, page = backfilled(mq, **options), show(mq, PAGE)
@@ -57,6 +58,7 @@ def test_progress_is_shown_as_a_lower_bound_when_the_scan_is_incomplete(mq, monk
     assert "At least 23 runs left" in show(mq, PAGE).text
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("text", ['a,"slot_ms":1}', "long" * 2_000], ids=["short", "cut in lists"])
 def test_job_listings_show_each_runs_scheduled_time(mq, server, text, capsys):
     jobs = backfilled(mq, text)

@@ -215,6 +215,7 @@ def test_resending_with_edited_arguments_keeps_lane_and_meta_and_other_arguments
     assert Seen(masked, f"/q/ask?do=copy&queue={queue}&id={job.id}", {}).status == 400
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("own", "knows", "lane"),
     [(None, "job", "crm:zeta"), (None, "remote", "crm:zeta"), ("own", "job", "own"), (None, None, "crm:acme")],
@@ -286,6 +287,7 @@ def test_action_is_refused_immediately_while_the_server_is_down(
         assert not mq.queue("default").info().paused
 
 
+@pytest.mark.repeated
 def test_lanes_are_paginated_and_lane_and_schedule_actions_work(mq: EchoMQ, send: Any) -> None:
     mq.enqueue_many(send.options(lane=f"t{n:02}").s() for n in range(51))
     last = show(mq, "lanes").press("Next").press("Limit").press("Set the limit", limit=["3"]).press("Pause")
@@ -338,6 +340,7 @@ def test_renamed_schedule_is_shown_as_resting_under_its_old_name(mq: EchoMQ, ser
     assert (text.count("resting"), "ended" in text, "never" in text) == (1, False, False)
 
 
+@pytest.mark.repeated
 def test_schedules_are_paginated_without_duplicates_and_searchable(mq: EchoMQ, send: Any) -> None:
     names = [f"s{n:03}" for n in range(120)]
     for n, name in enumerate(names):
@@ -391,6 +394,7 @@ def echo(text: str) -> str:
     return text
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("broken", [False, True])
 def test_masked_arguments_are_neither_shown_nor_searched(mq: EchoMQ, send: Any, broken: bool) -> None:
     def mask(name: str, value: Any) -> object:
@@ -514,6 +518,7 @@ def test_frozen_server_does_not_block_pages(start_server: Any, monkeypatch: pyte
         wait_until(lambda: "http-equiv" not in Seen(site, "/q/server").names)
 
 
+@pytest.mark.repeated
 def test_overview_of_many_queues_shows_a_preview_until_all_are_read(
     mq: EchoMQ, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -68,6 +68,7 @@ def test_pages_render_without_waiting_for_a_slow_history_read(mq, monkeypatch):
     assert re.findall(r"job(\d+)x", Seen(site, "/q/queue-info?page=4").text) == [str(n) for n in range(10, 0, -1)]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("name", "typed", "offered"),
     [

@@ -54,6 +54,7 @@ def test_only_an_imported_module_counts_as_loaded():
     assert (loaded("json"), loaded("no_such_module")) == (json, None)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("run", ["worker", "drain"])
 @pytest.mark.parametrize("stub", STUBS)
 def test_jobs_run_with_stubs_in_sys_modules(server, monkeypatch, stub, run):

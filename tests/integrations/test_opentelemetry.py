@@ -270,6 +270,7 @@ def retry_from(cause: Exception) -> Retry:
     return again
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("error", "kind"),
     [

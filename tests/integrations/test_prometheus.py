@@ -47,6 +47,7 @@ def scraper(mq: EchoMQ) -> Callable[[], dict[tuple[str, ...], float]]:
     return scrape
 
 
+@pytest.mark.repeated
 def test_memory_gauge_passes_the_alert_threshold_while_sends_still_work(start_server: Callable[..., Server]) -> None:
     server = start_server()
     with server.client() as client, EchoMQ(server.url) as mq:
@@ -235,6 +236,7 @@ def test_gauges_respect_a_lanes_rate_and_limit(
             mq.run(jobs.claim(queue))
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("held_by", ["lanes", "sampled lanes", "queue"])
 def test_backlog_under_a_rate_needs_a_worker_from_a_minute_before_the_rate_allows_a_start(
     start_server: Callable[..., Server], clock: FrozenClock, monkeypatch: pytest.MonkeyPatch, held_by: str

@@ -645,6 +645,7 @@ class Reversed:
     encode = decode = staticmethod(lambda data: data[::-1])
 
 
+@pytest.mark.repeated
 def test_on_a_cluster_with_a_prefix_and_a_codec_a_row_sent_twice_runs_once(
     cluster: ClusterServers, tmp_path: Path
 ) -> None:

@@ -82,6 +82,7 @@ def test_enqueue_many_reports_a_duplicate_if_an_earlier_job_in_the_call_took_its
     assert pair.both(lambda s: replace(jobs.enqueue_many(s.queue, [(job_id, b"p")]), args=args)) == [1, 0]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("count", [1, 63, 65, 999, 1_000, 1_001, 2_345])
 def test_enqueue_many_adds_all_jobs_for_any_batch_size(pair: Pair, count: int) -> None:
     ids = pair.mint_many(count)
@@ -125,6 +126,7 @@ def test_claim_takes_the_lowest_ids_with_the_same_lease_deadline(pair: Pair) -> 
     assert pair.native.tokens() == 0
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("count", [999, 1_000, 1_001, 2_345])
 def test_claim_returns_all_jobs_for_large_batch_sizes(pair: Pair, count: int) -> None:
     pending_jobs(pair, count)
@@ -256,6 +258,7 @@ def received(subscriber: RawClient) -> bytes:
     return message
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("count", [999, 1_000, 1_001, 2_345])
 def test_complete_many_completes_all_jobs_for_large_batch_sizes(pair: Pair, count: int) -> None:
     ids = active_jobs(pair, count)

@@ -132,6 +132,7 @@ def test_completion_deletes_the_log_and_lock_keys_even_if_the_row_does_not_menti
     assert pair.native.execute("KEYS", f"{pair.native.keys.job(claimed[0])}*") == []
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(("size", "counts"), [(1 << 20, [4, 1]), ((1 << 20) - 1, [5, 0]), (5 << 20, [1, 1])])
 def test_claims_end_at_four_mebibytes_of_payloads(pair: Pair, size: int, counts: list[int]) -> None:
     claimed, _ = work(pair, 1, 0)

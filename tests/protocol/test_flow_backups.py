@@ -24,6 +24,7 @@ def stop_before(scene: Scene, root: Node, verb: str, count: int = 1) -> Disconne
     return end.value if isinstance(end.value, DisconnectedError) else None
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(("verb", "count"), [*(("flow add", n) for n in range(2, 6)), ("flow backup drop", 1)])
 def test_worker_finishes_an_interrupted_flow_and_each_job_runs_once(scene: Scene, verb: str, count: int) -> None:
     other = beside(scene, "other")

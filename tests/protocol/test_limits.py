@@ -54,6 +54,7 @@ REFUSED: dict[str, tuple[int, Callable[[EchoMQ, str], object]]] = {
 }
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("what", REFUSED)
 def test_a_name_or_key_beyond_its_limit_is_refused(mq: EchoMQ, server: Server, what: str) -> None:
     limit, store = REFUSED[what]

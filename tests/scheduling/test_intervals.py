@@ -58,6 +58,7 @@ def export(server, queue: str) -> Iterator[Export]:
         yield Export(mq)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("old", "new"),
     [pytest.param(*pair, marks=() if pair[0] == "daily" else pytest.mark.slow) for pair in permutations(TIMES, 2)],
@@ -72,6 +73,7 @@ def test_run_intervals_stay_contiguous_after_a_schedule_change(export: Export, o
     assert export.gaps() == [0, 0]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("last", ["daily", "hourly", "a short period"])
 def test_run_intervals_stay_contiguous_after_several_changes_and_a_short_pause(export: Export, last: str) -> None:
     export.register("daily")

@@ -88,6 +88,7 @@ def test_catch_up_after_a_year_of_minutely_runs_returns_only_the_newest() -> Non
     )
 
 
+@pytest.mark.repeated
 @settings(max_examples=80, deadline=None)
 @given(
     name=st.text(max_size=9),

@@ -18,6 +18,7 @@ from support.servers import wait_until
 from support.subprocesses import NOTING, Process, noted
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("need", ["lookup", "password", "sentinels", "cluster"])
 async def test_send_connects_while_the_default_executor_is_busy(request, start_server, need):
     if need in ("sentinels", "cluster"):

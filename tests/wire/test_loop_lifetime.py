@@ -22,6 +22,7 @@ def clients_of(server):
         return {line.split()[0] for line in client.execute("CLIENT", "LIST").splitlines() if b"name=echomq" in line}
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("waits", [False, True], ids=["send", "result"])
 @pytest.mark.parametrize("ending", ["asyncio dropped", "asyncio closed", "uvloop closed"])
 def test_loop_is_collected_with_its_connections(server, caplog, ending, waits):

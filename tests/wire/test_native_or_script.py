@@ -375,6 +375,7 @@ def test_round_trip_keeps_its_order_when_calls_fall_back_to_scripts(
         assert client.execute("ZRANGE", f"emq:{{{queue}}}:pending", 0, -1) == [flat.encode()]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("wire", [4, 6, "auto"])
 def test_later_call_sees_the_effects_of_a_script_fallback(
     start_server: StartServer, queue: str, run_calls: RunCalls, wire: Wire

@@ -179,6 +179,7 @@ def test_a_process_has_one_listener_until_its_last_connector_closes(guarded: Sen
     wait_until(lambda: not listeners(guarded))
 
 
+@pytest.mark.repeated
 async def test_cancelling_connect_during_a_sentinel_query_logs_no_traceback(caplog: pytest.LogCaptureFixture) -> None:
     async def give_up() -> None:
         with socket.create_server(("127.0.0.1", 0)) as silent:

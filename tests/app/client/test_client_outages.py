@@ -70,6 +70,7 @@ def demote(server: Server) -> None:
     ask(server, "REPLICAOF", "127.0.0.1", free_port())
 
 
+@pytest.mark.table
 @every_way
 async def test_send_reconnects_to_the_new_primary_after_a_demotion(
     way: str, server: Server, start_server: StartServer
@@ -115,6 +116,7 @@ async def test_writable_replica_allows_reads_but_not_sends_or_workers(way: str, 
     assert stored(server) == {first.id}
 
 
+@pytest.mark.table
 @both_ways
 async def test_send_is_retried_after_a_busy_error(way: str, start_server: StartServer) -> None:
     server = start_server(options=["--busy-reply-threshold", "1"])

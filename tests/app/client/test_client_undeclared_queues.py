@@ -59,6 +59,7 @@ async def awaited(way: Callable[..., Coroutine[Any, Any, object]], mq: EchoMQ, *
         await mq.aclose()
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("way", [*BLOCKING, *AWAITED])
 def test_undeclared_queue_warns_once_at_the_call_site(server: Server, queue: str, way: str) -> None:
     with EchoMQ(server.url, default_queue=queue, queues=[f"{queue}-own"]) as mq:

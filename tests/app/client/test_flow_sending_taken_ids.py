@@ -86,6 +86,7 @@ def send_and_interrupt(app, tops, script, interruption):
     return sent
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("state", OTHER_STATES)
 @pytest.mark.parametrize("position", range(3))
 def test_flow_with_an_id_that_was_taken_earlier_gets_other_ids(app, path, server, monkeypatch, state, position):
@@ -98,6 +99,7 @@ def test_flow_with_an_id_that_was_taken_earlier_gets_other_ids(app, path, server
     assert sorted(app.ran) == ["a", "b", "c"]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("state", OTHER_STATES)
 @pytest.mark.parametrize("name", "abc")
 @pytest.mark.parametrize("shape", SHAPES)
@@ -145,6 +147,7 @@ def test_equal_flows_with_the_same_ids_both_run_if_their_sends_overlap(app, path
     assert sorted(app.ran) == ["a", "a", "c", "c"]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("path", ["across queues"], indirect=True)
 @pytest.mark.parametrize("shape", SHAPES)
 @pytest.mark.parametrize("jobs_run", [False, True])
@@ -163,6 +166,7 @@ def test_jobs_that_a_worker_added_for_a_stalled_sender_do_not_count_as_other_job
     assert (sorted(app.ran), rows_in(app, server)) == (["a", "b", "c"], [])
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("is_root_added", [False, True])
 def test_child_whose_id_is_taken_in_another_hash_slot_of_a_cluster(cluster, queue, monkeypatch, is_root_added):
     with EchoMQ(cluster.url, default_queue=queue) as mq:

@@ -95,6 +95,7 @@ def returning(mq: EchoMQ, annotation: Any, value: object, **options: Any) -> Any
     return mq.job(name="returning", **options)(function)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(("annotation", "value"), VALUES)
 async def test_result_is_decoded_as_the_annotated_return_type(
     mq: EchoMQ, working, annotation: Any, value: object
@@ -135,6 +136,7 @@ UNKEPT = [
 ]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(("annotation", "value", "why"), UNKEPT)
 async def test_unstorable_result_completes_the_job_and_raises_result_error(
     mq: EchoMQ, queue: str, working, annotation: Any, value: object, why: str, caplog: pytest.LogCaptureFixture

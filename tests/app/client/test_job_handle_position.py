@@ -9,6 +9,7 @@ from echomq import EchoMQ, chain, current_job, mint
 from support.apps import burst
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("deployment", ["server", "cluster"])
 def test_jobs_start_in_the_order_of_their_positions_in_each_lane(request, deployment, queue):
     chance, started = random.Random(8), {None: [], "a": [], "b": []}

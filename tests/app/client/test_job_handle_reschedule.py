@@ -73,6 +73,7 @@ async def test_idle_worker_starts_a_job_that_is_moved_to_the_past_and_the_job_kn
     assert await job.areschedule(HOUR) is False
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("kind", ["retrying", "snoozed"])
 def test_moved_job_keeps_its_steps_and_runs_at_the_new_time(mq: EchoMQ, server: Server, kind: str) -> None:
     runs, steps = [], []

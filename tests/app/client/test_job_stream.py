@@ -48,6 +48,7 @@ def messages(items: Any) -> list[tuple[str, Any]]:
     return [("message", item) for item in items]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("second", "rest", "error"),
     [

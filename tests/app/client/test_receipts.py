@@ -79,6 +79,7 @@ def receipts(client):
     return client.execute("KEYS", "emq:*:receipt:*")
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("state", [None, *OTHER_STATES])
 def test_row_runs_once_however_often_it_is_sent(mq, server, client, queue, call, ran, state):
     row = row_of(mq, call)
@@ -183,6 +184,7 @@ def test_row_with_a_taken_id_keeps_its_place_in_an_ordered_lane(mq, server, queu
     assert ran == [1, 2]
 
 
+@pytest.mark.repeated
 def test_row_with_a_taken_id_runs_once_on_a_cluster(cluster, queue, ran):
     with EchoMQ(cluster.url, default_queue=queue) as mq:
         note = mq.job(name="note")(lambda text: ran.append(text))
@@ -229,6 +231,7 @@ def forwarded(mq, queue, ran):
     )
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("state", [None, *OTHER_STATES])
 def test_callback_without_a_result_runs_once_if_it_is_forwarded_again_after_its_end(mq, server, forwarded, ran, state):
     if state:

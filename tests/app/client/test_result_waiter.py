@@ -89,6 +89,7 @@ async def test_thousand_waiters_share_one_subscription_and_one_poll_per_message(
     assert counted["mget"] <= 20 + 4 * (1 + took + 1)
 
 
+@pytest.mark.repeated
 async def test_a_thousand_idle_waits_cost_one_poll_per_interval(
     mq: EchoMQ, queue: str, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -27,6 +27,7 @@ def test_send_again_restores_the_lane_limit_without_the_job_definition(mq: EchoM
         assert [lane.limit for lane in tool.inspect.lanes(queue)] == [5]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("overlap", ["skip", "wait", "cancel"])
 @pytest.mark.parametrize("unfinished", range(3))
 def test_overlap_policy_applies_to_any_unfinished_job_started_by_run_now(

@@ -45,6 +45,7 @@ TOGETHER = {
 }
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("is_paused", [False, True], ids=["as they arrive", "from a backlog"])
 @pytest.mark.parametrize("way", TOGETHER)
 def test_calls_and_flows_run_in_the_order_given(mq: EchoMQ, way: str, is_paused: bool, monkeypatch) -> None:
@@ -61,6 +62,7 @@ def test_calls_and_flows_run_in_the_order_given(mq: EchoMQ, way: str, is_paused:
     assert ledger.ran == list(range(30))
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("way", TOGETHER)
 def test_calls_and_flows_run_in_the_order_given_on_a_cluster(cluster, queue: str, way: str) -> None:
     with EchoMQ(cluster.url, default_queue=queue, queues=[f"{queue}-other"]) as mq:
@@ -100,6 +102,7 @@ def send_again_knowing_one_function(mq: EchoMQ) -> None:
     mq.run(actions.apply("resend", found, mq.scope(), functions={"book": mq.jobs["book"]}))
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     "send_again",
     [
@@ -118,6 +121,7 @@ def test_send_again_keeps_the_order_of_the_original_jobs(mq: EchoMQ, send_again)
     assert ledger.ran == list(range(12)) * 2
 
 
+@pytest.mark.repeated
 def test_dead_jobs_are_retried_oldest_first_however_they_were_listed(mq: EchoMQ) -> None:
     ledger = Ledger(mq)
     ledger.fails = True

@@ -21,6 +21,7 @@ def warnings(caplog):
     return [message for message in caplog.messages if "the running job that sent it" in message]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("option", ["own_id", "dedup"])
 def test_job_that_sends_its_successor_under_its_own_id_or_key_is_warned_once(mq, caplog, option, way):

@@ -29,6 +29,7 @@ def handles_of(mq):
     return mq.handle(job_id, queue="default"), mq.handle(job_id), hello.handle(job_id)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("fault", ["freeze", "kill9"])
 @pytest.mark.parametrize(("way", "polls"), [("get", False), ("get", True), ("result", False)])
 def test_many_waits_time_out_although_the_app_would_wait_for_its_server(start_server, monkeypatch, fault, way, polls):

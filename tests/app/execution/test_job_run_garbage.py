@@ -79,6 +79,7 @@ def that_names_twice() -> None:
         current_job().step("step", int)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("limit", [None, LIMIT], ids=["no limit", "limit"])
 @pytest.mark.parametrize(
     "function", [at_once, that_waits, that_asks, that_fails, that_depends, plain, that_sleeps, that_names_twice]
@@ -92,6 +93,7 @@ def test_finished_jobs_are_freed_without_the_garbage_collector(
     assert left() < JOBS / 2  # a worker itself is garbage, and remembers its last ones
 
 
+@pytest.mark.repeated
 async def test_timeout_timer_does_not_keep_a_finished_sync_job_alive(mq: EchoMQ, left: Callable[[], int]) -> None:
     job = mq.job(name="work", timeout=LIMIT)(plain)
     await mq.aenqueue_many([job.s() for _ in range(400)])

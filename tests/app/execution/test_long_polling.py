@@ -55,6 +55,7 @@ def crash(job):
     assert job.mq.run(recover(job.queue, max_stalled=25, rules=LapseRules(3, 0))).recovered == (job.id,)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(("hours_apart", "stalls"), [(0, b"1"), (5, b"1"), (7, None)])
 def test_snooze_keeps_the_stalls_of_a_job_with_five_crashes_within_a_day(start_server, tmp_path, hours_apart, stalls):
     clock, now_ms = FrozenClock(tmp_path), time.time_ns() // 1_000_000

@@ -78,6 +78,7 @@ def test_error_stays_whole_if_its_short_form_is_longer(monkeypatch: pytest.Monke
     assert RepeatedErrors().text_for("job", retry, is_last=False) == retry.error
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("kind", ["plain", "async", "batch"])
 def test_worker_shortens_the_row_and_the_log_but_not_events_and_callbacks(
     kind: str, server: Server, queue: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch

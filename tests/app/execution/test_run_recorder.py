@@ -98,6 +98,7 @@ def test_job_completes_when_the_history_write_fails(mq: EchoMQ, server: Server, 
     assert job.state() == "completed"
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("others", [0, 30])
 async def test_running_worker_records_its_id_on_the_job_and_flushes_history_when_idle(
     server: Server, queue: str, others: int

@@ -25,6 +25,7 @@ from support.servers import Server
 HOW = "if its module is missing, name it in EchoMQ(imports=[...]) or with --import"
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("payload", "reason"),
     [
@@ -74,6 +75,7 @@ TYPES: dict[str, tuple[type, ...]] = {
 }
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("member", TYPES)
 def test_envelope_field_of_the_wrong_type_makes_the_job_dead(mq: EchoMQ, queue: str, dead_rows, member: str) -> None:
     ran: list[int] = []

@@ -42,6 +42,7 @@ def jobs(request, server, queue):
         yield Jobs(mq)
 
 
+@pytest.mark.table
 def test_inspect_flow_returns_the_whole_flow_from_any_of_its_jobs(jobs):
     sent = jobs.etl("eu", "us", "asia").enqueue()
     waiting = [["pending"], ["awaiting children"] * 3, ["awaiting children"]]
@@ -78,6 +79,7 @@ def test_flow_excludes_unrelated_jobs_with_adjacent_ids(jobs):
     assert jobs.parts(alone) == []
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("size", [3, 300])
 def test_a_chain_that_ends_with_a_group_shows_its_dead_member(jobs, size):
     members = chain(
@@ -88,6 +90,7 @@ def test_a_chain_that_ends_with_a_group_shows_its_dead_member(jobs, size):
     assert jobs.levels(members[0]) == [["completed"], ["completed", *rest]]
 
 
+@pytest.mark.table
 def test_large_group_is_summarized_except_for_dead_and_requested_jobs(jobs):
     parts = [jobs.crunch.after(hours=n % 2).s(n) for n in range(300)]
     sent = flow(jobs.publish.s(), [*parts, may_fail(jobs.crunch.s("asia"))]).enqueue()
@@ -101,6 +104,7 @@ def test_large_group_is_summarized_except_for_dead_and_requested_jobs(jobs):
         assert (totals, rest.dead, shown.count("dead")) == ((150, 150), 0, 1)
 
 
+@pytest.mark.table
 def test_long_chain_is_summarized_and_its_error_begins_with_the_root_cause(jobs):
     sent = chain(jobs.crunch.s("asia"), *(jobs.publish.s() for _ in range(99))).enqueue()
     first = list(sent)[-1]

@@ -11,6 +11,7 @@ from support.apps import burst
 from support.resuming_order import ENTRIES, REVIEW, waiting_order
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("wait", "why", "has_due"),
     [

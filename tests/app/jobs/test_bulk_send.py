@@ -185,6 +185,7 @@ def test_enqueue_many_rejects_non_calls_and_calls_of_another_app(mq: EchoMQ, ser
     assert mq.run(metrics.counts(queue)).pending == 0
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("kind", ["plain", "lane", "time", "key"])
 def test_thousand_jobs_are_sent_in_four_script_calls(mq: EchoMQ, send, monkeypatch, kind: str) -> None:
     def shaped(n: int) -> Any:

@@ -304,6 +304,7 @@ def bad(mq: EchoMQ):
     }
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     "case",
     [

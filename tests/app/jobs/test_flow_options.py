@@ -90,6 +90,7 @@ def test_a_lane_whose_only_job_is_a_waiting_parent_keeps_its_limit(mq: EchoMQ, q
     assert mq.inspect.lanes(queue) == []
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("shape", ["small", "large", "across queues"])
 @pytest.mark.parametrize("key", ["dedup", "throttle", "own_id", "id"])
 def test_dedup_key_or_id_on_the_last_job_deduplicates_the_whole_flow(
@@ -137,6 +138,7 @@ def test_nested_chords_groups_and_chains_receive_the_previous_result(
     assert sorted(ran) == list("abcdefghijklmnop")
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("seed", range(6))
 def test_randomly_nested_flow_runs_each_job_once_in_dependency_order(
     mq: EchoMQ, queue: str, say, ran, seed: int

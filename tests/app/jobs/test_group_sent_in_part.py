@@ -12,6 +12,7 @@ from echomq.protocol.keys import keys
 from support.apps import burst
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     "send", [lambda it: it.enqueue(), lambda it: asyncio.run(it.aenqueue())], ids=["sync", "async"]
 )

@@ -30,6 +30,7 @@ class Foresight(Middleware):
             raise
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("error", "options", "again"),
     [

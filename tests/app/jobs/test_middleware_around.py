@@ -130,6 +130,7 @@ def test_around_hook_sees_the_jobs_error_but_cannot_swallow_it(mq: EchoMQ, kind:
     assert job.info().error.startswith("ZeroDivisionError")
 
 
+@pytest.mark.table
 @kinds
 @hooks
 @pytest.mark.parametrize("when", ["entering", "leaving"])
@@ -154,6 +155,7 @@ def test_exception_in_an_around_hook_fails_the_job(mq: EchoMQ, kind: str, hook: 
     assert job.info().error.startswith("OSError: no commit")
 
 
+@pytest.mark.table
 @kinds
 @hooks
 def test_around_hook_can_replace_the_jobs_error(mq: EchoMQ, kind: str, hook: str) -> None:

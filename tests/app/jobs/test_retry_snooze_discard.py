@@ -132,6 +132,7 @@ def test_retry_discard_and_cancel_reject_invalid_arguments(make, why) -> None:
 # Which failures are tried again
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("options", "error", "state"),
     [

@@ -41,6 +41,7 @@ def as_argument(annotation, value):
     return arrived[0]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("through", [as_result, as_argument])
 @pytest.mark.parametrize(
     ("annotation", "value", "expected"),
@@ -92,6 +93,7 @@ def test_the_decorator_refuses_an_array_of_text():
         as_argument(NDArray[np.str_], None)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("annotation", "value", "expected"),
     [

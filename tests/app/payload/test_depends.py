@@ -69,6 +69,7 @@ def job_of(mq: EchoMQ, kind: str, factory: Any, body: Callable[..., Any], **opti
 KINDS = pytest.mark.parametrize("kind", ["plain", "coroutine"])
 
 
+@pytest.mark.table
 @KINDS
 @pytest.mark.parametrize("name", FACTORIES)
 def test_dependency_is_injected_and_cleaned_up(mq: EchoMQ, queue: str, kind: str, name: str) -> None:
@@ -160,6 +161,7 @@ def test_dependency_that_swallows_the_error_does_not_make_the_job_succeed(
     assert dead_rows()[0]["last_error"].startswith(b"KeyError: 'no'")
 
 
+@pytest.mark.table
 @KINDS
 @pytest.mark.parametrize("when", ["making", "cleaning up"])
 @pytest.mark.parametrize("hidden", ["plain", "awaited"])

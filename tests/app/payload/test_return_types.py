@@ -74,6 +74,7 @@ def test_the_error_says_why_the_annotation_is_unusable(annotation, why):
         mq.job(name="gives")(returning(annotation, Token("a"))).enqueue().get(0)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("annotation", "value"),
     [

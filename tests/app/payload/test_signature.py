@@ -80,6 +80,7 @@ JSON = st.recursive(
 )
 
 
+@pytest.mark.repeated
 @settings(max_examples=30)
 @given(JSON, JSON, JSON)
 def test_json_values_round_trip_unchanged(a, b, c) -> None:

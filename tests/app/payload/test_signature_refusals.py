@@ -125,6 +125,7 @@ def g(x: Wrapped) -> None: ...
             mq.run(sync(mq, mq.queues))
 
 
+@pytest.mark.repeated
 def test_defining_a_job_stays_within_its_function_call_budget() -> None:
     source = "\n".join(
         f"@mq.job(name='job{n}')\ndef job{n}(to: str, at: datetime, page: Page, tags: list[int] | None = None): ..."

@@ -139,6 +139,7 @@ def test_worker_without_the_codec_postpones_the_job_until_unknown_patience_ends(
         assert seen == []
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("body", "why"),
     [

@@ -303,6 +303,7 @@ def town(tmp_path: Path) -> Iterator[Callable[[int], None]]:
     zoneinfo.reset_tzpath()
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("by", ["a worker", "registering"])
 @pytest.mark.parametrize("older_record", [False, True])
 @pytest.mark.parametrize("hours", [-1, 1])

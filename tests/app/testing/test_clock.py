@@ -233,6 +233,7 @@ async def test_running_worker_fires_each_scheduled_time_once_as_the_clock_advanc
         assert sorted(scene.slots) == sorted([first, *(first + n * HOUR for n in range(1, 41) for _ in range(2))])
 
 
+@pytest.mark.repeated
 async def test_rapid_advances_with_a_running_worker_neither_lose_nor_duplicate_runs(server: Server) -> None:
     mq = EchoMQ("valkey://localhost:1")
     async with mq.testing(server.url):

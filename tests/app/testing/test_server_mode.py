@@ -199,6 +199,7 @@ def test_throwaway_server_exits_after_its_owner_process_is_killed(tmp_path: Path
     home.rmdir()
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("own", [True, False])
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_forked_child_exiting_the_block_leaves_the_parents_server_and_jobs(server: Server, *, own: bool) -> None:
@@ -288,6 +289,7 @@ def test_unreachable_or_invalid_server_raises_and_leaves_the_app_unchanged(serve
     assert (repr(mq), mq.backend.test) == (before, None)
 
 
+@pytest.mark.repeated
 def test_testing_block_leaves_no_open_connections(start_server: Callable[..., Server]) -> None:
     mq, _ = make()
     server = start_server()

@@ -60,6 +60,7 @@ SHAPES: dict[str, tuple[Callable[[Any], Any], object]] = {
 }
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("shape", SHAPES)
 def test_each_flow_shape_returns_its_last_result_with_every_send_method(
     mq: EchoMQ, do: Any, add_to_outbox: Callable[[Any], Any], shape: str
@@ -86,6 +87,7 @@ def test_empty_group_or_chord_after_a_chain_step_is_rejected(do: Any) -> None:
             chain(do.say.s(1), empty, do.say.s(previous()))
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("option", ["dedup", "own_id", "id"])
 def test_flow_with_a_duplicate_key_or_id_adds_no_jobs(mq: EchoMQ, do: Any, server: Server, option: str) -> None:
     keyed = do.say.options(**{option: mint()})

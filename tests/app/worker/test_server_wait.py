@@ -12,6 +12,7 @@ from support.consumer_scene import until
 from support.servers import Server, free_port
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("away", "first_use"), [("down", "claim"), ("down", "schedule"), ("down", "hook"), ("replica", "claim")]
 )

@@ -264,6 +264,7 @@ class Odd(BaseException):
     pass
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     "error", [SystemExit(3), Odd("x"), asyncio.CancelledError(), StopIteration(1), GeneratorExit()]
 )

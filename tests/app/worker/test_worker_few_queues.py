@@ -54,6 +54,7 @@ async def test_queues_share_two_connections_on_a_single_server(server: Server) -
             assert (clients.count(b":consumer"), clients.count(b":park")) == (1, 1)
 
 
+@pytest.mark.repeated
 async def test_on_a_cluster_each_queue_blocks_separately_so_senders_need_no_pubsub(cluster: ClusterServers) -> None:
     def connections(role: bytes) -> int:
         return sum(node.execute("CLIENT", "LIST").count(role) for node in cluster.nodes)

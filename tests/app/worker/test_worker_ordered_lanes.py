@@ -98,6 +98,7 @@ def test_jobs_sharing_a_lane_must_agree_on_lane_ordered(mq: EchoMQ, other: dict[
     mq.job(name="refund", lane_by="account", lane_ordered=True)(refund)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("error", [OSError("busy"), Retry(after=HOUR), Snooze(HOUR)], ids=repr)
 def test_retry_or_snooze_blocks_only_its_own_ordered_lane(books: Books, error: Exception) -> None:
     books.once["bad"] = books.raises(error)
@@ -177,6 +178,7 @@ def test_blocked_lane_is_explained_in_info_but_not_reported_as_a_queue_problem(b
     assert (whole.problems, "lane acme waits for a retry until" in whole.why) == ((), True)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("act", "then"),
     [

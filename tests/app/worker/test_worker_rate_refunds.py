@@ -25,6 +25,7 @@ def spent(mq: EchoMQ) -> int:
     return mq.run(queue_view.queue(mq.default_queue)).rate_spent
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("is_ordered", [False, True])
 def test_full_daily_lane_rate_is_available_each_time_the_hours_open(
     mq: EchoMQ, server: Server, is_ordered: bool
@@ -39,6 +40,7 @@ def test_full_daily_lane_rate_is_available_each_time_the_hours_open(
     assert counts == [0, 5, 5, 2]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("where", ["server", pytest.param("cluster", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("options", [{}, {"lane": "sms", "lane_rate": "2/1h"}], ids=["no lane", "lane"])
 def test_jobs_outside_their_hours_use_no_rate_and_block_no_other_job(

@@ -63,6 +63,7 @@ class Studio:
             await self.mq.aclose()
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(("slots", "queues", "films"), [(2, 2, 1), (10, 3, 8), (10, 12, 5), (20, 2, 19)])
 async def test_short_jobs_run_in_a_reserved_slot_during_a_backlog_of_long_jobs(
     server: Server, slots: int, queues: int, films: int

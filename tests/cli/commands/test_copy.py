@@ -96,6 +96,7 @@ def test_an_existing_queue_is_never_overwritten(run_cli, shop, server):
     assert "`echomq obliterate`, passing the destination as --url" in result.err
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("change", ["send", "edit", "delete", "interrupt"])
 def test_a_copy_that_fails_can_be_restarted(run_cli, shop, server, other, at_step, change):
     def interrupt():

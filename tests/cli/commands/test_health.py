@@ -77,6 +77,7 @@ def spend_rate(shop: Any) -> str:
     return "1 blocked by the rate limit of 1 in 1h for another 59m 55s"
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("hold", [pause_lane, fill_lanes, pause_queue, reach_ceiling, spend_rate])
 def test_blocked_jobs_are_reported_with_the_reason(
     hold: Callable[[Any], str], run_cli: Any, shop: Any, stopped_clock: Any
@@ -128,6 +129,7 @@ def lapse(shop: Any, n: int = 3, *, ago_ms: int = 14_000) -> None:
         shop.raw.execute("ZADD", shop.keys.active, shop.raw.now_ms() - ago_ms, job_id)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("about", "alive"),
     [

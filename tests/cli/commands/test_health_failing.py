@@ -59,6 +59,7 @@ def test_job_counts_as_failing_until_it_completes_dies_or_is_removed(run_cli: An
     assert failing(run_cli) == 0
 
 
+@pytest.mark.repeated
 def test_at_most_200_failing_jobs_are_tracked_but_commands_reach_all(run_cli: Any, shop: Any) -> None:
     for _ in range(205):
         fail(shop, shop.hold())

@@ -41,6 +41,7 @@ SCENES: dict[str, tuple[Callable[[Any], object], int, list[str]]] = {
 }
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("scene", SCENES)
 @pytest.mark.usefixtures("stopped_clock")
 def test_problem_gauge_matches_the_health_exit_code(run_cli: Any, shop: Any, cli_server: Server, scene: str) -> None:

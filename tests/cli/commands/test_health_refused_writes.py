@@ -105,6 +105,7 @@ def test_on_a_cluster_only_the_queues_of_the_refusing_primary_fail(run_cli, clus
     assert {row["queue"]: row["code"] for row in document["queues"]} == {refusing: 1, accepting: 0}
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("options", [[], ["--here"]])
 def test_health_exits_with_1_while_a_replica_of_the_url_is_missing(run_cli, sentinels, queue, monkeypatch, options):
     def health(replicas):

@@ -134,6 +134,7 @@ def test_one_invalid_setting_exits_2_and_applies_no_settings(
     assert shop.meta() == {}
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("limits", "doomed"),
     [

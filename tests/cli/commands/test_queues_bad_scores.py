@@ -18,6 +18,7 @@ from echomq.protocol.views import job_details, job_view, job_walk, queue_view, s
 SCORES = ("inf", "-inf", "1.7e308", "-1.7e308", "9007199254740993", "253402300799999", "-62135596800000", "0.5")
 
 
+@pytest.mark.table
 @pytest.mark.leaves_unsound("the scores")
 @pytest.mark.parametrize("score", SCORES)
 def test_commands_and_views_tolerate_scores_that_are_not_valid_times(run_cli: Any, shop: Any, score: str) -> None:

@@ -6,6 +6,8 @@ import asyncio
 import json
 import re
 
+import pytest
+
 from echomq import EchoMQ
 from echomq.integrations.prometheus import Collector
 from echomq.protocol.keys import keys
@@ -30,6 +32,7 @@ def test_queues_and_schedules_commands_report_failing_jobs_while_health_exits_0(
         assert (receipts["last_retrying"], receipts["last_died"]) == (True, False)
 
 
+@pytest.mark.repeated
 def test_blocked_schedules_beyond_those_listed_are_counted(server, queue, run_cli, caplog):
     with EchoMQ(server.url, default_queue=queue) as mq:
         poll, execute = mq.job(name="poll")(lambda: None), mq.connection().execute

@@ -88,6 +88,7 @@ def test_cron_and_every_flags_register_and_update_a_schedule(send: Any, run_cli:
     assert reply["next_runs"] == ["2070-01-01T00:00:00+00:00", "2070-01-03T00:00:00+00:00"]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("words", "says"),
     [

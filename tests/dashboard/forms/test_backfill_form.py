@@ -50,6 +50,7 @@ def test_backfill_form_confirms_the_count_then_sends_and_logs_the_jobs(mq, slots
     assert sorted(slots) == [datetime.fromisoformat("2025-03-01T00:00+09:00") + timedelta(n) for n in range(3)]
 
 
+@pytest.mark.table
 @pytest.mark.usefixtures("slots")
 @pytest.mark.parametrize(
     ("typed", "cause"),

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import pytest
+
 from echomq.protocol.keys import slot_of
 from support.call_runner import Runner, Scene
 from support.deployments.managed import NO_ADMIN
@@ -16,6 +18,7 @@ def test_no_script_sets_allow_cross_slot_keys() -> None:
     assert [name for name, path in SCRIPTS.items() if "allow-cross-slot-keys" in path.read_text("utf-8")] == []
 
 
+@pytest.mark.repeated
 def test_verbs_use_only_their_queue_keys_and_no_admin_commands(start_server: Callable[..., Server]) -> None:
     server = start_server()
     with server.client() as root, server.client() as client:

@@ -67,6 +67,7 @@ def renamed(words: tuple[Arg, ...], scene: Scene, other: Scene) -> tuple[Arg, ..
     return tuple(w.replace(scene.keys.base, other.keys.base) if isinstance(w, str) else w for w in words)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("verb", [*ALONE, *FLOWS])
 def test_script_writes_only_to_the_queue_of_its_first_key(scene: Scene, other: Scene, verb: str) -> None:
     call = {**ALONE, **FLOWS}[verb](scene)

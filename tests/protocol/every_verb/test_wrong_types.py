@@ -101,6 +101,7 @@ def lost(scene: Scene, damaged: str) -> list[str]:
     return out
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("verb", VERBS)
 def test_no_job_is_lost_when_a_key_holds_another_type(scene: Scene, verb: str) -> None:
     flat, grouped, late = scene.minter.mint_many(2), scene.minter.mint_many(2), scene.minter.mint_many(2)

@@ -270,6 +270,7 @@ def test_failed_verb_writes_nothing_and_succeeds_after_the_key_is_repaired(
     assert check(scene, theirs, call) == []
 
 
+@pytest.mark.table
 @pytest.mark.deadline(120)
 @pytest.mark.parametrize("verb", sorted(KILLS))
 def test_failed_flow_add_writes_nothing(scene: Scene, verb: str) -> None:
@@ -295,6 +296,7 @@ def test_failed_verb_writes_nothing_when_an_ancestor_is_in_another_queue(scene: 
     assert check(scene, theirs, call) == []
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("verb", BULK)
 @pytest.mark.parametrize("name", ["dependencies", "failed", "processed", "unsuccessful"])
 def test_bulk_verb_skips_a_child_with_a_corrupt_parent_and_handles_other_jobs(

@@ -77,6 +77,7 @@ def scheduled(scene: Scene, count: int) -> list[str]:
     return ids
 
 
+@pytest.mark.table
 @strays
 @pytest.mark.parametrize("place", [0, 700, 1_400, 1_499])
 def test_promote_skips_a_job_with_a_wrong_type_lane_and_moves_the_rest(scene: Scene, place: int) -> None:
@@ -146,6 +147,7 @@ REGISTERED = (
 )
 
 
+@pytest.mark.table
 @strays
 @pytest.mark.parametrize("kind", [("RPUSH", "x"), ("SET", "x"), ("ZADD", "1", "x"), ("HSET", "x", "1")])
 @pytest.mark.parametrize("key", REGISTERED)

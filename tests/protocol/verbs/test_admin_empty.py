@@ -120,6 +120,7 @@ def _halves(scene: Scene, job_id: str) -> list[str]:
     return [] if len(places) == (0 if waits else 1) else [f"{job_id} {row} in {places}"]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("what", BESIDE)
 @pytest.mark.parametrize("budget", [7, 1_000])
 def test_job_enqueued_during_obliterate_is_fully_kept_or_fully_deleted(scene: Scene, what: str, budget: int) -> None:

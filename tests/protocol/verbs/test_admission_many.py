@@ -97,6 +97,7 @@ def keys_in_use(scene: Scene, ids: Sequence[str]) -> None:
     scene.execute("SET", scene.keys.dedup("gone"), "JOB0NgWEfAEJfs")
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("seed", range(8))
 def test_admit_many_with_dedup_keys_is_equivalent_to_single_admit_calls(scene: Scene, seed: int) -> None:
     random, holders, ids = Random(seed), scene.minter.mint_many(5), scene.minter.mint_many(40)

@@ -168,6 +168,7 @@ OF_A_JOB: dict[str, tuple[Callable[[Scene], str], str]] = {
 }
 
 
+@pytest.mark.table
 @pytest.mark.leaves_unsound("a breach of every kind")
 @pytest.mark.parametrize("name", OF_A_JOB)
 def test_audit_finds_each_kind_of_inconsistent_job(scene: Scene, name: str) -> None:
@@ -222,6 +223,7 @@ OF_LANE_COUNTS: dict[str, tuple[Callable[[Scene], Any], str]] = {
 }
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("name", OF_LANE_COUNTS)
 def test_audit_finds_and_repairs_wrong_lane_counts_and_ring_entries(scene: Scene, name: str) -> None:
     busy(scene)

@@ -68,6 +68,7 @@ def test_audit_reports_a_partly_added_flow_until_it_is_added_again(scene: Scene,
     assert found(scene) == []
 
 
+@pytest.mark.repeated
 def test_audit_detects_one_lost_child_among_2300(scene: Scene, other: Scene) -> None:
     children = [node(other) for _ in range(2_300)]
     root = node(scene, *children)

@@ -36,6 +36,7 @@ OF_QUEUE = {
 }
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(("name", "kind"), [(name, kind) for kind, names in OF_QUEUE.items() for name in names])
 def test_audit_reports_a_wrong_type_key_and_checks_the_rest(scene: Scene, name: str, kind: str) -> None:
     enqueue(scene)

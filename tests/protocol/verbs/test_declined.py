@@ -190,6 +190,7 @@ def test_view_applies_the_pauses_limits_and_rates_of_lanes(scene):
     assert (view.scheduled, view.servable) == (20, 2 + 1 + 5)
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("count", [200, 400])
 def test_view_checks_200_jobs_however_they_are_spread_over_lists(scene, count):
     # Each job has a limited lane of its own, so `servable` counts only the jobs that were checked.

@@ -168,12 +168,14 @@ def tokens_due(scene: Scene, case: Case, lane: LaneJobs, verb: Verb, name: str) 
         assert scene.tokens() >= due
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("name", OUT)
 @pytest.mark.parametrize("case", CASES, ids=str)
 def test_each_verb_pushes_one_wake_per_job_it_makes_claimable(scene: Scene, case: Case, name: str) -> None:
     tokens_due(scene, case, arrange(scene, case), OUT[name], name)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("name", WAITING)
 @pytest.mark.parametrize("case", [case for case in CASES if case.depth], ids=str)
 def test_verbs_on_pending_lane_jobs_keep_wakes_and_counts_correct(scene: Scene, case: Case, name: str) -> None:

@@ -87,6 +87,7 @@ def test_claim_and_promote_handle_rate_limited_lanes_in_bounded_batches(scene: S
     assert [(len(each.jobs), each.idle) for each in replies] == [(0, None), (0, None), (1, None)]
 
 
+@pytest.mark.repeated
 def test_lane_is_not_duplicated_in_a_long_rotation_after_a_timed_pause(scene: Scene) -> None:
     names = [str(n) for n in range(300)]
     send(scene, f"0 2 {HOUR}", *names, *names, *names)

@@ -63,6 +63,7 @@ async def test_queues_using_the_process_pool_share_its_slots_and_other_queues_ge
     assert most == {"pool": 2, "all": SLOTS}
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(("processes", "strict", "share"), [(1, False, 30), (4, False, 30), (2, True, 40)])
 async def test_weights_and_a_strict_order_divide_the_pool(
     scenes: list[ConsumerScene], processes: int, strict: bool, share: int

@@ -168,6 +168,7 @@ class SphinxError(Exception, metaclass=Nameless):
         return Text("told")
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("raised", [RuntimeError, SystemExit, KeyboardInterrupt, GeneratorExit])
 @pytest.mark.parametrize("kind", ["thread", "coroutine", "routed"])
 async def test_exception_whose_attributes_raise_is_still_recorded_as_a_failure(

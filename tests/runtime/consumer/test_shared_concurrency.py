@@ -78,6 +78,7 @@ async def serve(
     ]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("slots", [1, 4, 20])
 async def test_consumers_finish_all_jobs_without_exceeding_the_shared_slots(
     scenes: list[ConsumerScene], slots: int
@@ -101,6 +102,7 @@ async def test_single_busy_queue_can_use_all_slots(scenes: list[ConsumerScene]) 
         tracker.go.set()
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(("slots", "late"), [(6, 1), (1, 4), (3, 2)])
 async def test_long_backlog_does_not_starve_other_queues(scenes: list[ConsumerScene], slots: int, late: int) -> None:
     scenes[0].enqueue(count=200)
@@ -197,6 +199,7 @@ async def test_queues_are_served_in_proportion_to_their_weights(scenes: list[Con
     assert 146 <= heavy <= 154, f"{heavy} of 200 for a weight of 3 in 4"
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("slots", [1, 4])
 async def test_strict_order_drains_each_queue_before_the_next(scenes: list[ConsumerScene], slots: int) -> None:
     for each in scenes[:3]:

@@ -43,6 +43,7 @@ async def test_consumer_purges_dead_jobs_in_batches_until_within_retention(scene
     assert [each.decode() for each in scene.raw.execute("ZRANGE", scene.key("dead"), 0, -1)] == young
 
 
+@pytest.mark.repeated
 async def test_jobs_that_were_sent_first_but_died_last_outlast_a_large_surplus(scene: ConsumerScene) -> None:
     late = bury(scene, 40, died_ms=2)
     bury(scene, 1_400)

@@ -108,6 +108,7 @@ async def test_older_schedule_that_cannot_fire_does_not_prevent_the_sharing(scen
         assert await runner.fire_simultaneous(conn, now_ms) == 0
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("deployment", ["server", pytest.param("cluster", marks=pytest.mark.slow)])
 async def test_burst_worker_runs_jobs_between_the_turns_and_ends_only_after_the_last(
     deployment: str, queue: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
@@ -136,6 +137,7 @@ async def test_burst_worker_runs_jobs_between_the_turns_and_ends_only_after_the_
     assert sorted(numbers) == [*range(MANY)]
 
 
+@pytest.mark.repeated
 async def test_worker_that_stops_during_a_turn_leaves_each_other_schedule_to_the_next_worker(
     server: Server, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -110,6 +110,7 @@ async def test_no_wake_is_lost_while_a_consumer_registers(scene: ConsumerScene) 
             assert len(scene.seen) == number
 
 
+@pytest.mark.repeated
 async def test_wake_is_not_lost_when_its_claim_raises_overloaded_error(scene: ConsumerScene) -> None:
     """After a wake that found a job, the pool has the next one waiting, and reports it while the consumer parks."""
 

@@ -16,6 +16,7 @@ from support.deployments.certificates import Authority
 from support.requirements import require_linux
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
 def test_unresponsive_first_address_is_skipped_and_then_tried_last(server, tmp_path, monkeypatch, new_loop, tls):

@@ -83,6 +83,7 @@ def test_calls_can_be_addressed_to_each_primary(cluster: ClusterServers) -> None
         assert conn.run_many(ask) == [primary.id for primary in cluster.primaries]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("kind", [0, 1], ids=["async", "blocking"])
 async def test_calls_for_a_migrating_queue_wait_in_order_without_blocking_other_queues(
     cluster: ClusterServers, kind: int

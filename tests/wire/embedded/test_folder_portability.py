@@ -111,6 +111,7 @@ def commands_in(home: Path) -> set[str]:
     return {command[0].decode().upper() for command in iter(reader.gets, False)}
 
 
+@pytest.mark.repeated
 def test_new_folder_holds_only_commands_that_the_oldest_supported_server_knows(home: Path) -> None:
     with running(home, Kind.VALKEY) as client:
         fill(home, client)

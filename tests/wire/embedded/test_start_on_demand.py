@@ -278,6 +278,7 @@ def test_server_starts_from_a_program_with_closed_standard_streams(home: Path, t
     assert report.read_text() == "up"
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("name", ["plain", "sp ace", "ü-日本", "q\"uo'te", "back\\slash", "#hash %n $HOME", "-dash"])
 def test_server_starts_in_folders_with_special_characters(name: str) -> None:
     with folder(name) as home:

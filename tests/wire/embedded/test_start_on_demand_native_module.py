@@ -73,6 +73,7 @@ def test_server_starts_without_an_unbuilt_module_and_logs_at_debug_level(
     assert [each for each in caplog.records if each.levelno >= logging.WARNING] == []
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("refusal", REFUSALS.values(), ids=list(REFUSALS))
 def test_server_that_rejects_the_module_restarts_without_it_and_warns(
     home: Path, tmp_path: Path, refusal: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture

@@ -48,6 +48,7 @@ def waiting(mq: EchoMQ) -> tuple[int, int]:
     return sum(each.awaiting_children for each in mq.inspect.queues()), len(listed)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("start", range(4), ids=["top", "middle", "a leaf", "a leaf in another queue"])
 def test_retrying_any_dead_job_of_a_flow_retries_all_its_dead_jobs(start: int, mq: EchoMQ, steps: Steps) -> None:
     near, far = steps.near, steps.far
@@ -59,6 +60,7 @@ def test_retrying_any_dead_job_of_a_flow_retries_all_its_dead_jobs(start: int, m
     assert waiting(mq) == (0, 0)
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("start", range(3), ids=["top", "middle", "leaf"])
 def test_retry_revives_a_flow_spread_across_cluster_nodes(start: int, cluster: ClusterServers) -> None:
     queues = [cluster.queue_on(node) for node in cluster.primaries]
@@ -165,6 +167,7 @@ def test_parents_from_older_versions_are_listed_once_and_stale_entries_removed(
     assert waiting(mq) == (0, 0)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("start", ["gathers", "near"])
 def test_retry_revives_dead_gather_children_before_their_parent(start: str, mq: EchoMQ, steps: Steps) -> None:
     @mq.job(name="gathers")

@@ -75,11 +75,13 @@ def test_search_finds_each_untracked_retrying_job_once_in_every_state(mq, queue)
     assert (info.dead, info.scheduled, behind.state()) == (240, 150, State.PENDING)
 
 
+@pytest.mark.repeated
 def test_loop_that_removes_retrying_jobs_skips_none(mq):
     fail(mq, 230)
     assert sum(mq.handle(job.id).remove() for job in mq.inspect.jobs(state="retrying")) == 230
 
 
+@pytest.mark.repeated
 def test_count_is_a_lower_bound_until_the_untracked_jobs_are_gone(mq, queue):
     fail(mq, 5)
     fill_the_hint(mq)

@@ -22,6 +22,7 @@ def increment(job: JobContext) -> None:
     job.cursor("c", 0).value += 1
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("call", "advice"),
     [

@@ -127,6 +127,7 @@ def test_changed_number_of_calls_on_resume_makes_the_job_dead(mq: EchoMQ) -> Non
     assert "gather 'pages' had 1 call and now has 2" in death(job)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("calls", "why"),
     [

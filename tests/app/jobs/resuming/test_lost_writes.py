@@ -65,6 +65,7 @@ NEXT_RECORDS = {
 }
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("kind", NEXT_RECORDS)
 def test_nothing_is_recorded_after_a_step_that_the_server_has_lost(mq, lost_once, kind):
     found_at_start = []
@@ -259,6 +260,7 @@ def test_concurrent_steps_and_saves_are_not_mistaken_for_lost_writes(mq):
 # gather
 
 
+@pytest.mark.repeated
 def test_gather_sends_again_only_the_children_that_the_server_has_lost(mq, raw, queue, caplog):
     ran, far = [], f"{queue}-other"
 

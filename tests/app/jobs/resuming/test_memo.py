@@ -35,6 +35,7 @@ def is_stopping(mq: EchoMQ) -> bool:
     return mq.run(metrics.row(job.queue, job.id)).get("run", b"").endswith(b"stopping")
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("where", ["at a save", "at a save in a step", "at a step", "after other code"])
 def test_a_stopping_worker_hands_a_job_back_without_a_failure(mq: EchoMQ, monkeypatch, where: str) -> None:
     ran = list[int]()

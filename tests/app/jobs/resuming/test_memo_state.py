@@ -199,6 +199,7 @@ DEATHS = {
 }
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("cause", DEATHS)
 def test_cleanup_steps_still_run_after_a_fatal_error_raises_the_discard_exception(
     server: Server, queue, monkeypatch, cause
@@ -237,6 +238,7 @@ def test_cleanup_steps_still_run_after_a_fatal_error_raises_the_discard_exceptio
     assert ran == [(Discard, False), "refund", "return"]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("then", ["returns", "raises", "steps", "saves", "waits", "waits in finally"])
 def test_catching_a_fatal_step_error_does_not_keep_the_job_alive(mq: EchoMQ, then: str) -> None:
     @mq.job(name="work", backoff=0)
@@ -284,6 +286,7 @@ def test_cleanup_steps_may_run_in_tasks_after_a_fatal_error(mq: EchoMQ) -> None:
     assert (job.state(), entries(job)) == (State.DEAD, {"step:a", "step:b"})
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("where", ["except", "finally", "task", "guarded", "inside a step", "no error"])
 def test_retry_after_a_cleanup_step_logs_a_warning_with_the_step_name(mq: EchoMQ, caplog, where: str) -> None:
     async def attempt() -> None:

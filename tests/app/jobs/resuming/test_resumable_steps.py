@@ -149,6 +149,7 @@ async def awaitable() -> None:
     pass
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("name", "function", "reason"),
     [

@@ -100,6 +100,7 @@ def test_failures_count_over_the_whole_job_and_each_run_has_a_fresh_timeout(mq: 
     assert min(left) > timedelta(seconds=500)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("instead", [None, ValueError("in its place"), asyncio.CancelledError()])
 @pytest.mark.parametrize("is_async", [False, True])
 def test_job_that_swallows_the_suspended_exception_is_still_suspended(mq, is_async, instead) -> None:
@@ -356,6 +357,7 @@ def test_waiting_job_keeps_its_dedup_key_and_a_replacing_send_runs_after_it(mq: 
     assert ran == [1, "woke", 4]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(("overlap", "expected"), [("skip", [1]), ("wait", [1]), ("cancel", [1, 1])])
 def test_schedule_overlap_treats_a_waiting_job_as_unfinished(mq: EchoMQ, overlap, expected) -> None:
     ran = list[object]()

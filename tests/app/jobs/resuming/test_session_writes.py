@@ -77,6 +77,7 @@ WRITES = {
 }
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("how", WRITES)
 def test_error_after_an_uncommitted_cursor_save_loses_no_row(mq: EchoMQ, engine, open_db, how: str) -> None:
     @mq.job(name="load", backoff=0)

@@ -85,6 +85,7 @@ WAYS = {
 }
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("way", WAYS)
 def test_step_value_has_the_return_type_of_the_wrapped_or_mocked_function(mq: EchoMQ, way: str) -> None:
     assert values_of_two_runs(mq, WAYS[way]) == [ONE, ONE]

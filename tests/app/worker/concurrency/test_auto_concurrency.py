@@ -32,6 +32,7 @@ def test_service_with_capacity_30_is_saturated_using_at_most_45_slots(seed: int)
     assert max(run.slots()) <= 45
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("lengths", LENGTHS)
 def test_mixed_job_lengths_neither_starve_nor_overload_a_service(lengths: str, seed: int) -> None:
@@ -74,6 +75,7 @@ def test_slots_grow_again_after_the_jobs_themselves_have_become_slower() -> None
     assert (run.slots(until=10)[-1], min(run.slots(since=10)), run.slots()[-1]) == (40, 10, 40)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("workers", [1, 2])
 def test_service_that_rejects_excess_load_causes_few_failed_attempts(workers: int, seed: int) -> None:
@@ -110,6 +112,7 @@ def test_an_outage_takes_the_slots_back_to_ten_and_they_recover_after_it() -> No
     assert (run.slots(until=15)[-1], run.slots(until=40)[-1], run.slots()[-1]) == (40, 10, 40)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("is_fatal", [False, True])
 def test_slots_keep_growing_at_a_steady_low_failure_rate(is_fatal: bool, seed: int) -> None:
@@ -126,6 +129,7 @@ def test_slots_stay_at_ten_if_more_would_not_help(case: dict[str, object]) -> No
     assert set(Simulation(EQUAL, **case).run(60).slots()) == {10}
 
 
+@pytest.mark.repeated
 def test_a_worker_that_keeps_up_with_a_steady_load_keeps_its_slots() -> None:
     run = Simulation(EQUAL, arrivals=lambda _: 60).run(400)
     assert 30 < min(run.slots(since=40)) <= max(run.slots()) < 120

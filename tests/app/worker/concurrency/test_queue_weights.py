@@ -53,6 +53,7 @@ def test_queues_share_slots_in_proportion_to_their_weights(mq: EchoMQ, queue: st
     assert 89 <= steps.order[20:140].count("a") <= 91, "three of four while both have work"
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("names", ["abc", "cab"])
 def test_strict_order_empties_earlier_queues_first(mq: EchoMQ, queue: str, names: str) -> None:
     steps = Lockstep()

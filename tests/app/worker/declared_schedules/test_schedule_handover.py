@@ -30,6 +30,7 @@ def site(server: Server) -> Iterator[Deployment]:
         yield Deployment(server, stack)
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("paused", [False, True])
 @pytest.mark.parametrize("overlap", ["allow", "wait"])
 @pytest.mark.parametrize(("queue", "name"), [("a", "m"), ("b", "n"), ("b", "m")])

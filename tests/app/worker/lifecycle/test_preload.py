@@ -494,6 +494,7 @@ os._exit(0)
     assert subprocess.run([sys.executable, "-c", program], capture_output=True, check=True).stderr == b""
 
 
+@pytest.mark.repeated
 def test_preload_is_refused_with_reload() -> None:
     done = cli("worker", "tasks:mq", "--preload", "--reload")
     assert done.returncode == 2

@@ -50,6 +50,7 @@ def three_levels(scene: Scene, other: Scene) -> Node:
     return node(scene, *(node(scene, node(other)) for _ in range(110)))
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("name", ["", "other"])
 def test_flow_is_all_or_nothing_when_the_server_fills_up_at_any_step(scene: Scene, name: str) -> None:
     other, outcomes = beside(scene, name), []
@@ -76,6 +77,7 @@ def test_a_flow_is_refused_if_only_the_server_of_its_children_is_full(scene: Sce
     assert scene.dump() == {}
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("who", ["worker", "sender"])
 @pytest.mark.parametrize(("name", "calls"), [("", 6), ("other", 2)])
 def test_an_interrupted_flow_is_finished_on_the_full_server(scene: Scene, name: str, calls: int, who: str) -> None:

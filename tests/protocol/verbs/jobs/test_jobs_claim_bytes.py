@@ -27,6 +27,7 @@ def drain(scene, weight=1):
             return found
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("weight", [1, 6])
 @pytest.mark.parametrize(
     "groups", [[None] * 10, [A] * 10, [A, B] * 5, [None, A] * 5], ids=["flat", "one lane", "two lanes", "mixed"]
@@ -41,6 +42,7 @@ def test_claim_ends_at_four_mebibytes_and_asks_for_another(scene, groups, weight
     assert {job.attempts for claimed in found for job in claimed} == {1}
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("group", [None, A])
 def test_job_over_the_bound_is_claimed_alone(scene, group):
     fill(scene, [group] * 2, 5 * MIB)

@@ -201,6 +201,7 @@ VERBS = [
 ]
 
 
+@pytest.mark.table
 @pytest.mark.parametrize("verb", VERBS)
 def test_non_canonical_integer_argument_is_rejected_without_writing(scene: Scene, verb: str) -> None:
     call, index, text = timed_calls(scene)[verb]

@@ -133,6 +133,7 @@ def test_jobs_are_claimed_in_id_order_regardless_of_enqueue_order(scene: Scene) 
     assert [job.id for job in scene.run(jobs.claim_many(scene.queue, 20)).jobs] == ids
 
 
+@pytest.mark.repeated
 def test_bulk_verbs_handle_5000_jobs_in_one_call_each(scene: Scene) -> None:
     ids = scene.minter.mint_many(5_000)
     answers = scene.run(jobs.enqueue_many(scene.queue, [(i, i) for i in ids]))

@@ -100,6 +100,7 @@ def test_requeued_job_cannot_be_extended_delayed_or_released(scene: Scene, verb:
     assert refusal.reply == f"EMQSTATE {verb} not active"
 
 
+@pytest.mark.table
 @pytest.mark.parametrize(
     ("place", "group"),
     # A parent, the only job that is held, never carries a group (protocol §8).

@@ -122,6 +122,7 @@ def test_sweep_drops_an_active_id_whose_row_is_not_a_hash(scene: Scene) -> None:
     scene.execute("DEL", scene.keys.job(job_id))
 
 
+@pytest.mark.table
 @pytest.mark.leaves_unsound("jobs in hand whose lane is no lane")
 @pytest.mark.parametrize("damaged", ["lane", "ring"])
 @pytest.mark.parametrize("verb", ["reap", "sweep"])
