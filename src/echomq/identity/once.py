@@ -9,10 +9,9 @@ class Once:
     __slots__ = ("_seen",)
 
     def __init__(self) -> None:
-        self._seen = set[object]()
+        self._seen = dict[object, object]()
 
     def is_first(self, cause: object = None) -> bool:
         """Return True on the first call with this cause, and False from then on."""
-        is_new = cause not in self._seen
-        self._seen.add(cause)
-        return is_new
+        this_call = object()
+        return self._seen.setdefault(cause, this_call) is this_call  # one step, so that only one thread is first

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import logging
 from contextvars import ContextVar
-from functools import cache
 from typing import Final, NamedTuple
 
+from echomq.identity.once import Once
+
 _log: Final = logging.getLogger("echomq.worker")
+_warned: Final = Once()
 
 
 class YieldingJob(NamedTuple):
@@ -26,14 +28,9 @@ def warn_if_yielding(job_id: str) -> None:
 
     If such a job runs again, it continues at the cursor, so its result lacks the items that it yielded before.
     """
-    if (job := yielding_job.get()) is not None and job.id == job_id:
-        _warn_once_of_cursor(job.name)
-
-
-@cache
-def _warn_once_of_cursor(job_name: str) -> None:
-    _log.warning(
-        "job %s yields and advances a cursor: if it runs again, its result and stream will be missing the items from "
-        "before the cursor. Yield the values of steps instead, or store the items yourself",
-        job_name,
-    )
+    if (job := yielding_job.get()) is not None and job.id == job_id and _warned.is_first(job.name):
+        _log.warning(
+            "job %s yields and advances a cursor: if it runs again, its result and stream will be missing the items "
+            "from before the cursor. Yield the values of steps instead, or store the items yourself",
+            job.name,
+        )
