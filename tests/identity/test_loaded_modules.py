@@ -20,10 +20,13 @@ NAMES = [
     "django.db",
     "flask",
     "gevent.monkey",
+    "multiprocessing",
+    "multiprocessing.util",
     "numpy",
     "pydantic",
     "pydantic_core",
     "sqlalchemy.orm",
+    "unittest.mock",
 ]
 
 

@@ -10,13 +10,15 @@ from importlib import import_module
 from types import FunctionType, NoneType, SimpleNamespace
 from typing import Any, Final, get_type_hints
 
+from echomq.identity.loaded_modules import loaded
+
 TYPE_NAME: Final = "Mock"
 """The type name stored when a step's value is a mock. By default, calling a mock returns another mock."""
 
 
 def is_mock(value: object) -> bool:
     """Whether `value` is a `unittest.mock` mock. This does not import that module."""
-    return (module := sys.modules.get("unittest.mock")) is not None and issubclass(type(value), module.NonCallableMock)
+    return (module := loaded("unittest.mock")) is not None and issubclass(type(value), module.NonCallableMock)
 
 
 def mock_behind(function: object) -> object | None:

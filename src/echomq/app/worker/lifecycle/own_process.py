@@ -19,6 +19,7 @@ from typing import Any, Final, NoReturn
 from echomq._system import system
 from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.loaded_modules import loaded
 from echomq.runtime import fork_guard
 from echomq.wire.gevent_patches import threads_are_greenlets
 
@@ -241,14 +242,14 @@ def _do_not_wait_for_children() -> None:
 
     Otherwise the `atexit` function of `multiprocessing` would wait for them, with no job left to stop them.
     """
-    if (util := sys.modules.get("multiprocessing.util")) is not None:
+    if (util := loaded("multiprocessing.util")) is not None:
         # Runs just before multiprocessing waits for its children, and so after the app's `atexit` functions.
         util.Finalize(None, terminate_children, exitpriority=0)
 
 
 def terminate_children() -> None:
     """Terminate the non-daemon `multiprocessing` children."""
-    multiprocessing = sys.modules.get("multiprocessing")
+    multiprocessing = loaded("multiprocessing")
     for child in () if multiprocessing is None else multiprocessing.active_children():
         if not child.daemon:
             log.warning("terminating process %d (%s), because its parent is exiting", child.pid, child.name)
