@@ -32,9 +32,10 @@ def start_template(kind: Literal["jobs", "programs"], environment: Mapping[str, 
     ours, theirs = socket.socketpair()
     with ours, theirs:
         words = [sys.executable, "-P", __file__, kind, str(theirs.fileno())]
-        # A fork keeps the template's way of buffering its output, which must not be that for a terminal.
-        output = subprocess.DEVNULL if kind == "programs" else None
-        subprocess.run(words, env=environment, stdout=output, pass_fds=[theirs.fileno()], check=True)
+        # A fork keeps what Python has found out about the template's output, so that must be pipes, as a program's is.
+        pipe = subprocess.PIPE if kind == "programs" else None
+        with subprocess.Popen(words, env=environment, stdout=pipe, stderr=pipe, pass_fds=[theirs.fileno()]) as starter:
+            assert starter.wait() == 0, starter.stderr and starter.stderr.read()
         _, (requests,), _, _ = socket.recv_fds(ours, 1, 1)
     with closing(Template(socket.socket(fileno=requests))) as template:
         yield template

@@ -179,7 +179,7 @@ def test_explicit_folder_is_listed_including_pycache(tmp_path: Path) -> None:
 
 def test_a_folder_that_cannot_be_read_is_reported() -> None:
     with TemporaryDirectory() as name:
-        folder = Path(name)
+        folder = Path(name).resolve()
         folder.chmod(0o755)
         closed = folder / "closed"
         closed.mkdir(0)
