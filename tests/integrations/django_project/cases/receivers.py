@@ -9,7 +9,8 @@ from shop import tasks
 from shop.framework import PACKAGES, signals, task
 
 from cases.base import Committing, refreshed
-from echomq.django import drain
+from echomq import chain, previous
+from echomq.django import drain, mq
 
 heard = []
 
@@ -27,6 +28,11 @@ def connects(value):
 @task
 async def aconnects(value):
     return connects.func(value)
+
+
+@task
+def new_order():
+    return {"total": "9.50"}
 
 
 @task(max_attempts=2, backoff=0)
@@ -102,6 +108,13 @@ class Receivers(Committing):
             drain()
             assert [error.exception_class for error in refreshed(sent).errors] == [LookupError] * 2
             assert heard.pop().args == [{"total": "9.50"}, [1, 2], True]
+
+    def test_signal_has_the_result_that_a_flow_has_passed_to_a_task_that_changes_it(self):
+        signals.task_finished.connect(receive)
+        first, second = (mq.remote(each.module_path) for each in (new_order, converts))
+        chain(first.s(), second.s(previous(), [1, 2])).enqueue()
+        drain(raise_errors=True)
+        assert (heard[-1].status, heard[-1].args) == ("SUCCESSFUL", [{"total": "9.50"}, [1, 2]])
 
     def test_enabled_logger_gets_both_lines(self):
         for package in PACKAGES:
