@@ -9,8 +9,9 @@ from datetime import UTC, datetime
 from typing import Final, TypeAlias
 from weakref import WeakValueDictionary
 
+from echomq.app.jobs.deciding_error import reported_error
 from echomq.app.jobs.job_context import JobContext
-from echomq.app.jobs.retry_snooze_discard import Cancelled, Snooze, Suspended, retry_in
+from echomq.app.jobs.retry_snooze_discard import Cancelled, Snooze, Suspended
 from echomq.protocol.errors import JobCancelledError
 
 UseSpan: TypeAlias = Callable[[], AbstractContextManager[object]]
@@ -44,9 +45,12 @@ def failure_of(job: JobContext, raised: BaseException | None) -> BaseException |
     """
     if job.cancelled and (timeout := job.internal_timeout()) is not None:
         return timeout  # the worker failed the job with a timeout while it was still running
-    kind = type(raised)  # not isinstance(): an exception can override `__class__`
-    if raised is None or issubclass(kind, Snooze | Suspended | Cancelled | JobCancelledError):
+    if raised is None:
+        return None
+    deciding = job.internal_deciding_error(raised)
+    kind = type(deciding)  # not isinstance(): an exception can override `__class__`
+    if issubclass(kind, Snooze | Suspended | Cancelled | JobCancelledError):
         return None
     if issubclass(kind, asyncio.CancelledError) and job.internal_is_interruption(kind):
         return None
-    return raised if (retry := retry_in(raised)) is None else retry.about
+    return reported_error(raised, deciding)

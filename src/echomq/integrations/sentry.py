@@ -102,7 +102,8 @@ def _report_if_final_failure(job: JobContext, _: object, raised: BaseException |
     if raised is None or job.cancelled or job.will_retry(raised):
         return
     # Skip a `Discard` without a cause, which has no traceback to report. `_report_death` reports that job instead.
-    if issubclass(type(raised), Discard) and raised.__cause__ is None:
+    deciding = job.internal_deciding_error(raised)
+    if issubclass(type(deciding), Discard) and deciding.__cause__ is None:
         return
     if (failure := failure_of(job, raised)) is not None:
         with in_span_of(job.id), sentry_sdk.new_scope() as scope:

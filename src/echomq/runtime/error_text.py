@@ -14,6 +14,7 @@ from traceback import TracebackException
 from types import TracebackType
 from typing import Any, Final, TypeAlias
 
+from echomq.identity.exception_groups import errors_to_name
 from echomq.identity.tracebacks import exceptions_in, stack_of
 from echomq.identity.url_passwords import without_passwords
 
@@ -96,7 +97,8 @@ def _short_text(head: str, whole: TracebackException, error: BaseException, mess
 
     The lines after `head` are indented like frames, so that every release reads them as the traceback.
     """
-    frame = next((piece for piece in reversed(whole.stack.format()) if _FRAME_LINE.match(piece)), None)
+    stack = stack_of(traceback_of(errors_to_name(error)[0])) or whole.stack
+    frame = next((piece for piece in reversed(stack.format()) if _FRAME_LINE.match(piece)), None)
     if frame is None:
         return None
     lines = [head, shortened(without_passwords(_plain(frame)).rstrip(), _MAX_SHORT_FRAME)]
@@ -107,13 +109,28 @@ def _short_text(head: str, whole: TracebackException, error: BaseException, mess
 
 
 def _head(error: BaseException, limit: int) -> str:
-    name = _name(error)
-    message = _read(lambda: without_passwords(_plain(str(error))), "text")
-    return shortened(f"{name}: {message}" if message else name, limit)
+    """Return `TypeName: message`. A task group gets that of its first real error, and the classes of the others."""
+    first, *others = errors_to_name(error)
+    name = _name(first)
+    message = _read(lambda: without_passwords(_plain(str(first))), "text")
+    head = f"{name}: {message}" if message else name
+    if other_names := sorted(set(map(_name, others)) - {name}):
+        line, newline, rest = head.partition("\n")
+        head = f"{line} (and {', '.join(other_names)}){newline}{rest}"
+    return shortened(head, limit)
+
+
+def summary(error: BaseException) -> str:
+    """Return an error's class and message as one line, as its `failure_text` begins."""
+    return one_line(_head(error, _MAX_MESSAGE), 2 * LINE)
 
 
 def class_path(error: BaseException) -> str:
-    """Return the module and name of an error's class, such as `builtins.KeyError`."""
+    """Return the module and name of an error's class, such as `builtins.KeyError`.
+
+    For a task group, that is the class of its first real error.
+    """
+    error = errors_to_name(error)[0]
     return f"{_read(lambda: _plain(type(error).__module__), 'module')}.{_name(error)}"
 
 

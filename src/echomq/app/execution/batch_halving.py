@@ -17,10 +17,11 @@ from echomq.app.execution.job_run import Run
 from echomq.app.jobs.batch import is_error
 from echomq.app.jobs.retry_snooze_discard import Retry, Snooze
 from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError
+from echomq.identity.exception_groups import leaves_of
 from echomq.identity.once import Once
 from echomq.identity.text import counted
 from echomq.runtime.cancellation import CancelToken, RunToken
-from echomq.runtime.error_text import one_line, traceback_of
+from echomq.runtime.error_text import summary, traceback_of
 from echomq.runtime.outcomes import RELEASED, Outcome
 from echomq.runtime.timed_out_threads import TimedOutThreads
 
@@ -112,7 +113,7 @@ class RunningBatch:
         self._is_abandoned = False
         self._single_failures = 0
         self._logged = Once()
-        self._outage_errors = set[type[BaseException]]()
+        self._outage_errors = Once()
         self.task = asyncio.create_task(self._answer_all())
 
     async def leave(self, member: Member) -> None:
@@ -159,11 +160,11 @@ class RunningBatch:
 
     def _log_halving(self, size: int, error: BaseException) -> None:
         """Log a failed call, once per exception class. If both halves succeed, this is the only record of the error."""
-        if self._logged.is_first(kind := type(error)):
+        if self._logged.is_first(_classes_of(error)):
             trace = _user_traceback(error)
-            message = "a call of %s with %d items failed, and is repeated in halves: %s: %s"
-            exc_info = None if trace is None else (kind, error, trace)
-            log.warning(message, self._name, size, kind.__name__, one_line(error), exc_info=exc_info)
+            message = "a call of %s with %d items failed, and is repeated in halves: %s"
+            exc_info = None if trace is None else (type(error), error, trace)
+            log.warning(message, self._name, size, summary(error), exc_info=exc_info)
 
     def _fail_remaining(self, error: BaseException) -> None:
         """Fail the batch's remaining jobs with `error` without calling the function, because an outage is assumed.
@@ -171,8 +172,7 @@ class RunningBatch:
         Jobs that the error would make dead or stalled are not failed here, and stay in the batch. Which jobs those are
         depends only on the exception class, so this is done once per class.
         """
-        if type(error) not in self._outage_errors and not isinstance(error, JobProcessDiedError):
-            self._outage_errors.add(type(error))
+        if not isinstance(error, JobProcessDiedError) and self._outage_errors.is_first(_classes_of(error)):
             for member in _unanswered(self._members):
                 if member.run.context(member.token).will_retry(error):
                     member.tell(error)
@@ -196,6 +196,11 @@ class RunningBatch:
 
 def _unanswered(members: list[Member]) -> list[Member]:
     return [member for member in members if not member.answer.done()]
+
+
+def _classes_of(error: BaseException) -> frozenset[type[BaseException]]:
+    """Return an error's class, and for a group also the classes of the exceptions in it."""
+    return frozenset(map(type, (error, *leaves_of(error))))
 
 
 def _user_traceback(error: BaseException) -> TracebackType | None:

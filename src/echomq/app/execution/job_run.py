@@ -20,6 +20,7 @@ from echomq.app.execution.job_log import LogEntry
 from echomq.app.execution.middleware_runner import MiddlewareRunner
 from echomq.app.execution.retry_decision import outcome_of_error
 from echomq.app.execution.returned_coroutines import unless_cancelled
+from echomq.app.jobs.deciding_error import deciding_error
 from echomq.app.jobs.job_context import ContextSource, JobContext
 from echomq.app.jobs.resuming.memo import Memo
 from echomq.app.jobs.resuming.memo_state import MemoState
@@ -227,8 +228,9 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         state = self.memo_state
         if state is not None and state.death is not None and type(error) is not Discard:
             error = Discard(state.death)  # the job stays dead, even if its cleanup then timed out
-        if state is not None and type(error) is Suspended and isinstance(state.ending, Outcome):
-            return state.ending
+        ending = None if state is None else state.ending
+        if isinstance(ending, Outcome) and type(deciding_error(error, self.job.defaults)) is Suspended:
+            return ending
         outcome = outcome_of_error(error, self.job, self.claimed, self.envelope)
         if state is not None and isinstance(outcome, Retry | Bury):
             outcome = replace(outcome, internal_step=state.failed_step(error))

@@ -9,6 +9,7 @@ import logging
 from collections.abc import Iterable
 from typing import Any, Final
 
+from echomq.app.jobs.deciding_error import deciding_error, reported_error
 from echomq.app.jobs.decorator_options import BACKOFF_WITH_OWN_ATTEMPTS, attempts_allowed, default_backoff
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze, retry_in
@@ -30,21 +31,22 @@ def outcome_of_error(error: BaseException, job: JobFunction[..., Any], claimed: 
 
     The last failure is a `Retry` too: the server counts it, and marks the job dead once it reaches `max_attempts`.
     """
+    deciding = deciding_error(error, job.defaults)
     try:
-        requested = _requested_outcome(error)
+        requested = _requested_outcome(deciding)
     except BaseException:  # noqa: BLE001  (inspecting a user's exception may raise anything)
         requested = None
     if requested is not None:
         return requested
     failures = claimed.failures + 1
-    max_attempts = attempts_allowed(job.defaults, envelope.max_attempts, error, failures)
+    max_attempts = attempts_allowed(job.defaults, envelope.max_attempts, deciding, failures)
     if (trace := traceback_of(error)) is not None:
         BaseException.with_traceback(error, trace.tb_next)  # hide our own frame
-    retry = retry_in(error)
+    retry = retry_in(deciding)
     wait_ms = None if retry is None else retry.delay_ms
     if wait_ms is None:
         wait_ms = 0 if is_last_attempt(claimed.failures, max_attempts) else _backoff_ms(job, envelope, failures)
-    cause = error if retry is None else retry.about
+    cause = reported_error(error, deciding)
     text, short = retry_texts(cause)
     return Retry(
         text, delay_ms=wait_ms, max_attempts=max_attempts, error_class=class_path(cause), internal_short_error=short

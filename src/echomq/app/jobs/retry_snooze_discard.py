@@ -8,15 +8,16 @@ from typing import Final, Unpack, cast
 
 from echomq.app.times import Seconds, SpanDict, wait_ms
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.exception_groups import ControlFlow
 
 _log: Final = logging.getLogger("echomq.worker")
 
 
-class Instruction(Exception):  # noqa: N818  (an instruction, not an error)
+class Instruction(Exception, ControlFlow):  # noqa: N818  (an instruction, not an error)
     """Base class of the exceptions that a job raises to choose its outcome."""
 
 
-class Suspended(BaseException):
+class Suspended(ControlFlow):
     """Ends the current run when a job starts to wait, or reaches a step on a stopping worker. The job resumes later.
 
     Middleware sees it as the run's error, but it is not a failure. Catching it does not change the outcome.

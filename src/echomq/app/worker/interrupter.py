@@ -19,6 +19,7 @@ from echomq.app.jobs.decorator_options import JobOptions
 from echomq.app.jobs.retry_snooze_discard import Cancelled
 from echomq.app.jobs.timeout_error import attempt_error
 from echomq.identity import interruptions
+from echomq.identity.exception_groups import leaves_of
 from echomq.runtime.cancellation import HANDED_BACK, CancelToken
 from echomq.runtime.consumer import shutdown
 
@@ -89,8 +90,9 @@ class Interrupter:
         try:
             interruptions.begin(self._due_error, partial(_prepare, options))
             value = function()
-        except Cancelled as error:
-            if error.reason == _TIME_IS_OVER and (timeout := self._due_error()) is not None:
+        except (Cancelled, BaseExceptionGroup) as error:
+            was_refused = any(type(leaf) is Cancelled and leaf.reason == _TIME_IS_OVER for leaf in leaves_of(error))
+            if was_refused and (timeout := self._due_error()) is not None:
                 raise _prepare(options, timeout) from None  # a refused `extend()` must not cost the job its retries
             raise
         finally:

@@ -22,6 +22,7 @@ from echomq.app.jobs.resuming.transactions import Transaction, end_transactions
 from echomq.app.jobs.retry_snooze_discard import Discard, Suspended
 from echomq.app.payload.memo_values import Signal, words
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.exception_groups import leaves_of
 from echomq.identity.once import Once
 from echomq.protocol.verbs import memo
 from echomq.protocol.verbs.run_notes import FailedStep
@@ -250,7 +251,7 @@ class MemoState:
     def real_error(self, raised: BaseException) -> BaseException:
         """Return the exception that the run ends with, given the one that its function raised."""
         if self.death is not None:
-            if type(raised) is Discard and raised.reason == self.death:
+            if all(type(leaf) is Discard and leaf.reason == self.death for leaf in leaves_of(raised)):
                 return raised
             if isinstance(raised, Exception):
                 _log.warning(
