@@ -7,6 +7,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
 from typing import Any, Final
@@ -21,7 +22,7 @@ from echomq.app.execution.middleware_runner import MiddlewareRunner
 from echomq.app.execution.retry_decision import outcome_of_error
 from echomq.app.execution.returned_coroutines import unless_cancelled
 from echomq.app.jobs.deciding_error import deciding_error
-from echomq.app.jobs.job_context import ContextSource, JobContext
+from echomq.app.jobs.job_context import ContextSource, JobContext, afinish_steps
 from echomq.app.jobs.resuming.memo import Memo
 from echomq.app.jobs.resuming.memo_state import MemoState
 from echomq.app.jobs.resuming.transactions import OpenTransaction
@@ -46,7 +47,8 @@ async def _cancelled_by_worker() -> bool:
     active = current.get(None)
     if not isinstance(active, ActiveJob):
         return True
-    await asyncio.sleep(0)  # if all tasks were cancelled at once, let the worker notice first
+    with suppress(asyncio.CancelledError):  # a cancel scope of anyio cancels every `await` until it is left
+        await asyncio.sleep(0)  # if all tasks were cancelled at once, let the worker notice first
     return active.interrupted
 
 
@@ -162,7 +164,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
             except BaseException as error:
                 try:
                     if self.memo_state is not None:
-                        await self.memo_state.afinish_steps()
+                        await afinish_steps(context or self.context(active), error)
                 finally:
                     if limit is not None:
                         limit.stop(error)
@@ -185,7 +187,10 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         if not await _cancelled_by_worker():
             return await self._fail_and_leave(middleware, self.real_error(error))
         if middleware is not None:
-            await middleware.leave(None, error)
+            raised = await middleware.leave(None, error)
+            # In eager mode, a middleware's cancel scope can be told from the caller's cancellation only after its exit.
+            if not await _cancelled_by_worker():
+                return self.failed(raised or error)
         raise error
 
     async def _fail_and_leave(self, middleware: MiddlewareRunner | None, error: BaseException) -> Outcome:

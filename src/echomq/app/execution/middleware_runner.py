@@ -17,7 +17,7 @@ from typing import Any, Final
 from echomq.app.execution.dependency_injection import Created, LoopManager, Needs, Values, resolve, resolve_in_thread
 from echomq.app.execution.returned_coroutines import await_for_thread
 from echomq.app.execution.side_threads import SideThreads, await_on_loop
-from echomq.app.jobs.job_context import JobContext, check_return
+from echomq.app.jobs.job_context import JobContext, afinish_steps, check_return
 from echomq.app.jobs.middleware import Hook, Layer
 from echomq.identity.callables import is_awaitable
 from echomq.runtime import fork_guard
@@ -73,8 +73,7 @@ class MiddlewareRunner:
                 check_return(self._job)
             except BaseException as error:
                 failure = error
-                if (state := run.used_memo()) is not None:
-                    await state.afinish_steps()  # finish the steps before their dependencies are closed
+                await afinish_steps(self._job, error)  # finish the steps before their dependencies are closed
                 raise
             finally:
                 fork_guard.end_if_forked(self._forks)
@@ -99,13 +98,15 @@ class MiddlewareRunner:
                 except BaseException as other:  # noqa: BLE001  (it counts as the job's)
                     if other is not error:
                         raised = error = other
+                # If this block's own cancel scope has interrupted a hook, the hooks outside the block still run.
+                cut_short = cut_short and self._job.internal_is_interruption(asyncio.CancelledError)
             elif not cut_short and (hook := entered.after if error is None else entered.error) is not None:
                 given, on_loop = (result, entered.after_is_async) if error is None else (error, entered.error_is_async)
                 try:
                     await (hook(self._job, given) if on_loop else self._hook_in_side_thread(hook, given))
                 except asyncio.CancelledError:
-                    # The worker's grace period is over, or a cancel request arrived after the function ended. Either
-                    # way, the job's outcome does not change.
+                    # The worker's grace period is over, a cancel request arrived after the function ended, or a
+                    # middleware's cancel scope was cancelled. The job's outcome does not change.
                     log.warning("job %s: interrupted the hooks that run after the job", self._job.id)
                     cut_short = True
                 except BaseException as other:  # noqa: BLE001  (whatever a hook raises, the verdict stays)

@@ -13,7 +13,7 @@ from collections.abc import Awaitable
 from typing import Any
 
 from echomq.app.execution import timeouts
-from echomq.app.jobs.job_context import JobContext
+from echomq.app.jobs.job_context import JobContext, afinish_steps
 from echomq.app.jobs.retry_snooze_discard import Cancelled
 from echomq.runtime.cancellation import RunToken
 
@@ -37,8 +37,7 @@ async def await_for_thread(work: Awaitable[object], job: JobContext, token: RunT
     try:
         return await unless_cancelled(work, token)
     except BaseException as error:
-        if (state := job.internal_run.used_memo()) is not None:
-            await state.afinish_steps()
+        await afinish_steps(job, error)
         if limit is not None and limit.expired and not token.interrupted:
             raise timeouts.coroutine_error(job, error) from error
         raise

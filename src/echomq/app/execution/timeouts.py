@@ -60,7 +60,7 @@ class Limit:
         self._context, self._ms, self._active, self._late = context, ms, active, late
         self._task: asyncio.Task[object] = task
         self._runner = runner
-        self._cancelling: int = task.cancelling()
+        self._cancelling = 0
         self._began: float = loop.time()
         self._deadlines = Deadlines(loop) if runner is None else runner.deadlines
         self.expired = False
@@ -73,7 +73,13 @@ class Limit:
     def stop(self, error: BaseException | None) -> None:
         """Stop the timer. If `error` is the cancellation that this timeout caused, raise `TimeoutError` instead."""
         self._deadlines.drop(self)
-        if self.expired and self._task.uncancel() <= self._cancelling and type(error) is asyncio.CancelledError:
+        if not self.expired:
+            return
+        # Before Python 3.13, a task group that has failed leaves the task's count of cancellations too high. So ask the
+        # worker whether it has cancelled the task too. Without a worker, count only from the timeout's expiry.
+        was_cancelled_again = self._task.uncancel() > self._cancelling
+        has_other_cause = was_cancelled_again if self._active is None else self._active.interrupted
+        if type(error) is asyncio.CancelledError and not has_other_cause:
             raise TimeoutError from error
 
     def _expire(self) -> None:
@@ -81,7 +87,7 @@ class Limit:
             self._ms = ms
             self._deadlines.watch(self, self._began + ms / 1_000, self._expire)
             return
-        self.expired = True
+        self.expired, self._cancelling = True, self._task.cancelling()
         self._context.leave(outlasted=True)
         self._task.cancel()
         # Give the task `UNWIND_S` to end, counted from now, because a blocked loop may have delayed the cancellation.

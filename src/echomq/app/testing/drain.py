@@ -155,7 +155,8 @@ class _RecordingLog(JobLog):
         self.layer = Layer(None, None, self._record_error)
 
     async def _record_error(self, job: JobContext, error: BaseException) -> None:
-        self._raised[job.id] = error
+        if not job.internal_is_interruption(type(error)):  # a middleware's cancel scope may yet replace that error
+            self._raised[job.id] = error
 
     def told(self, queue: str, active: ActiveJob, verdict: object) -> bool:
         if active.outcome is SET_ASIDE:

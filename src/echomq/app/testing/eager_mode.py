@@ -499,7 +499,8 @@ class Eager(Trial):
             raise raised or failure_of(job.id, name, job.queue, reason=reason, failures=failures, stalled=0)
 
     async def _record_error(self, job: JobContext, error: BaseException) -> None:
-        if not isinstance(error, Suspended):
+        # A cancellation either reaches the caller by itself, or ends at a middleware's cancel scope.
+        if not (isinstance(error, Suspended) or job.internal_is_interruption(type(error))):
             self._raised[job.id] = error
 
     # Methods that enter and leave eager mode

@@ -207,12 +207,12 @@ class MemoState:
         while self._is_busy():
             time.sleep(_POLL_S)
 
-    async def afinish_steps(self) -> None:
+    async def afinish_steps(self, *, is_interrupted: bool) -> None:
         """Async version of `finish_steps`. A timeout, a cancel request or the grace period's end cancels the steps."""
         self._function_raised()
-        task, loop = asyncio.current_task(), asyncio.get_running_loop()
+        loop = asyncio.get_running_loop()
         with suppress(asyncio.CancelledError):  # keep the function's original error
-            while self._is_busy() and not (task and task.cancelling()):  # noqa: ASYNC110  (threads set no event)
+            while self._is_busy() and not is_interrupted:  # noqa: ASYNC110  (threads set no event)
                 await asyncio.sleep(_POLL_S)
         if tasks := {
             step_task for step_task in tuple(self.open.values()) if step_task and step_task.get_loop() is loop
