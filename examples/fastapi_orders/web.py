@@ -10,6 +10,7 @@ Then order at http://localhost:8000/docs, and watch the jobs at http://localhost
 """
 
 import asyncio
+import signal
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
@@ -23,15 +24,25 @@ from echomq import Worker
 from echomq.dashboard import dashboard
 
 
+def stop_server_if_failed(serving: asyncio.Task[None]) -> None:
+    """Without this, the web server would go on taking orders that no worker charges."""
+    if not serving.cancelled() and serving.exception() is not None:
+        signal.raise_signal(signal.SIGTERM)
+
+
 @asynccontextmanager
 async def lifespan(_: FastAPI) -> AsyncGenerator[None]:
     await create_tables()
     await outbox.acreate_tables()
     worker = Worker(mq)  # in production, run `echomq worker` beside the web server instead
-    async with mq, asyncio.TaskGroup() as tasks:
-        tasks.create_task(worker.serve())
-        yield
-        worker.stop()
+    async with mq:
+        serving = asyncio.create_task(worker.serve())
+        serving.add_done_callback(stop_server_if_failed)
+        try:
+            yield
+        finally:
+            worker.stop()
+            await serving
 
 
 app = FastAPI(lifespan=lifespan)

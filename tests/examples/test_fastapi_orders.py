@@ -15,6 +15,7 @@ import pytest
 from echomq import EchoMQ
 from support.examples import ROOT
 from support.servers import Server, wait_until
+from support.subprocesses import python
 from support.web import Reply, over_http
 
 
@@ -50,3 +51,30 @@ def test_accepted_order_is_charged_once_and_rejected_order_is_not_charged(server
         shop.wait()
         print(log.read_text())
     assert (log.read_text().count("you paid"), "Traceback" in log.read_text()) == (1, False)
+
+
+@pytest.mark.slow
+def test_web_server_stops_if_its_worker_fails(server: Server, tmp_path: Path) -> None:
+    pytest.importorskip("uvicorn", reason="uvicorn comes with the dev group, not with the test group")
+    program = """
+import asyncio, uvicorn
+from examples.fastapi_orders.web import app, mq
+
+web = uvicorn.Server(uvicorn.Config(app, port=0))
+
+async def read():
+    while not web.started:
+        await asyncio.sleep(0.01)
+    raise ConnectionError("refused")
+
+@mq.lifespan
+async def client():
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(read())
+        yield
+
+web.run()
+"""
+    shop = python("-c", program, folder=ROOT, ECHOMQ_URL=server.url, DATABASE_URL=f"sqlite+aiosqlite:///{tmp_path}/db")
+    assert shop.returncode != 0
+    assert "client raised ConnectionError: refused" in shop.stderr

@@ -280,6 +280,9 @@ def retry_from(cause: Exception) -> Retry:
         (retry_from(KeyError(1)), "KeyError"),
         (asyncio.CancelledError(), "CancelledError"),
         (FrozenError(), "FrozenError"),
+        (ExceptionGroup("", [Snooze(3_600)]), None),
+        (ExceptionGroup("", [Cancel("gone")]), None),
+        (ExceptionGroup("", [Snooze(3_600), KeyError(1)]), "KeyError"),
     ],
     ids=lambda each: each if isinstance(each, str) else type(each).__name__,
 )

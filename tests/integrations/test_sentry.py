@@ -95,6 +95,15 @@ def discards(): raise Discard("no such customer")
 @job()
 def discards_from(): raise Discard("no such customer") from KeyError(7)
 
+async def in_group(error):
+    async with asyncio.TaskGroup(): raise error
+@job()
+async def group_fails(): await in_group(ValueError("no"))
+@job()
+async def group_discards(): await in_group(Discard("no such customer"))
+@job()
+async def group_cancels(): await in_group(Cancel("the order is gone"))
+
 @job()
 def recovers():
     if current_job().attempt == 1: fail()
@@ -160,12 +169,14 @@ RAISED = {
     **dict.fromkeys(("plain", "awaited", "in_process", "not_retried", "asks_again"), "ValueError"),
     **dict.fromkeys(("child", "callback", "called_back", "scheduled", "queries"), "ValueError"),
     "frozen": "Frozen",
+    "group_fails": "ExceptionGroup",
     "refused": "PermissionError",
     "discards_from": "Discard",
     "slow_awaited": "TimeoutError",
 }
 DECIDED_BY_THE_WORKER = {
     "discards": "discarded: no such customer",
+    "group_discards": "discarded: no such customer",
     "repeats_a_name": "discarded: step 'page' is used twice",
     "slow_plain": "TimeoutError: not done after 50 ms; its function still runs",
     "slow_in_process": "TimeoutError: not done after 50 ms; its process was killed",

@@ -9,12 +9,13 @@ from typing import Any
 
 import pytest
 
-from echomq import Discard, EchoMQ, Failure, JobFailed, Worker
+from echomq import Discard, EchoMQ, Failure, JobFailed, Snooze, Worker
 from echomq.app.errors import split_traceback
 from echomq.cli.log_format import JsonFormatter, TextFormatter
-from echomq.runtime.error_text import MAX_TEXT, failure_text
+from echomq.runtime.error_text import MAX_TEXT, class_path, failure_text, retry_texts
 from support.servers import Server
 from support.subprocesses import NOTING, Process
+from support.task_groups import raise_in_tasks
 
 
 def raised(error: BaseException, depth: int = 0, cause: BaseException | None = None) -> BaseException:
@@ -152,3 +153,31 @@ def test_exception_cause_from_a_job_process_is_stored_and_logged(server: Server,
             worker.close()
         assert "KeyError: 7777" in job.info().error
         assert "KeyError: 7777" in worker.log
+
+
+def from_task_group(*errors):
+    with pytest.raises(ExceptionGroup) as caught:
+        asyncio.run(raise_in_tasks(*errors))
+    return caught.value
+
+
+@pytest.mark.parametrize(
+    ("errors", "head"),
+    [
+        ([ConnectionError("refused"), KeyError(1), ConnectionError()], "ConnectionError: refused (and KeyError)"),
+        ([Snooze(1), OSError("a\nb"), KeyError(), IndexError()], "OSError: a (and IndexError, KeyError)\nb"),
+        ([Discard("no"), Snooze(1)], "Discard: no (and Snooze)"),
+        ([ExceptionGroup("bad rows", [KeyError()])], "ExceptionGroup: bad rows (1 sub-exception)"),
+    ],
+)
+def test_error_of_a_task_group_begins_with_its_first_real_error(errors, head):
+    group = from_task_group(from_task_group(*errors))
+    message, trace = split_traceback(failure_text(group))
+    assert message.strip() == head
+    assert "unhandled errors in a TaskGroup" in trace
+    assert class_path(group).endswith(f".{head.partition(':')[0]}")
+
+
+def test_short_error_of_a_task_group_keeps_the_frame_that_raised():
+    _, (_, short) = retry_texts(from_task_group(Snooze(1), raised(ConnectionError("refused"))))
+    assert short.splitlines()[1].endswith("in down")

@@ -10,11 +10,26 @@ import asyncio
 import functools
 import sys
 import time
+from contextvars import ContextVar
 from pathlib import Path
 
-from echomq import Depends, Discard, EchoMQ, Snooze, current_jobs
+from echomq import Cancel, Depends, Discard, EchoMQ, Retry, Snooze, current_job, current_jobs
+from support.task_groups import raise_in_tasks
 
 INTERRUPTIONS = ("times out", "is cancelled", "is stopped")
+GROUPS = {
+    "group snoozes": lambda: [Snooze(0), Snooze(3_600)],
+    "group discards": lambda: [Discard("no use")],
+    "group cancels": lambda: [Cancel("no use")],
+    "group retries once": lambda: [Retry(seconds=0)],
+    "group matches discard_on": lambda: [PermissionError("no"), Discard("no use")],
+    "group snoozes and raises": lambda: [Snooze(3_600), KeyError("no"), IndexError()],
+    "group disagrees once": lambda: [Discard("no use"), KeyError("no")],
+}
+"""What the tasks of a task group raise."""
+
+set_by = ContextVar("set_by", default="nothing")
+set_by.set("the import")
 
 
 def events_in(path):
@@ -95,8 +110,21 @@ def finish(outcome):
     return {"returns NaN": float("nan"), "returns a proxy": UnboundProxy()}.get(outcome, 7)
 
 
+def start():
+    record("started" if set_by.get() == "the import" else f"started with a variable set by {set_by.get()}")
+    if current_jobs()[0].worker is not None:  # in eager mode, a retry may continue in the same task
+        set_by.set("a job")
+
+
+async def run_group(outcome):
+    if "once" not in outcome or current_jobs()[0].attempt == 1:
+        await raise_in_tasks(*GROUPS[outcome]())
+
+
 def plain(outcome, path):
-    record("started")
+    start()
+    if outcome in GROUPS:
+        asyncio.run(run_group(outcome))
     job, give_up_at = current_jobs()[0], time.monotonic() + 120
     while outcome in INTERRUPTIONS and not job.cancelled and time.monotonic() < give_up_at:
         if Path(path).with_name("stopped").exists():
@@ -108,7 +136,9 @@ def plain(outcome, path):
 
 
 async def coroutine(outcome, path):
-    record("started")
+    start()
+    if outcome in GROUPS:
+        await run_group(outcome)
     try:
         await asyncio.sleep(120 if outcome in INTERRUPTIONS else 0)
     except asyncio.CancelledError:
@@ -144,6 +174,12 @@ def functions(default):
     async def async_generator(outcome, path, db=default):
         yield await coroutine(outcome, path)
 
+    def plain_step(outcome, path, db=default):
+        return current_job().step("work", plain, outcome, path)
+
+    async def async_step(outcome, path, db=default):
+        return await current_job().astep("work", coroutine, outcome, path)
+
     def plain_batch(outcomes, path, db=default):
         return as_results(outcomes, plain(outcomes[0], path))
 
@@ -156,6 +192,8 @@ def functions(default):
         "decorated async": decorated(async_job),
         "plain generator": generator,
         "async generator": async_generator,
+        "plain step": plain_step,
+        "async step": async_step,
         "process": plain_job,
         "plain batch": plain_batch,
         "async batch": async_batch,
@@ -176,7 +214,8 @@ def new_app(has_middleware):
     for default in (None, Depends(transaction)):
         for kind, function in functions(default).items():
             define = functools.partial(mq.batch, queue="batches", size=2, wait=0) if "batch" in kind else mq.job
-            define(name=job_name(kind, default is not None), process="process" in kind, backoff=0)(function)
+            name = job_name(kind, default is not None)
+            define(name=name, process="process" in kind, backoff=0, discard_on=PermissionError)(function)
     return mq
 
 

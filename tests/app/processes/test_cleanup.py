@@ -502,3 +502,26 @@ def test_cleanup_is_refused_without_a_process_or_a_duration(options, error, word
 def test_cleanup_is_refused_on_a_batch_function():
     with pytest.raises(JobDefinitionError, match=r"batch.*cleanup"):
         EchoMQ().batch(queue="rows", size=2, process=True, cleanup=30)
+
+
+@pytest.mark.slow
+def test_extend_that_is_refused_inside_a_task_group_leaves_the_job_its_retry(start, mq):
+    more = """
+import asyncio
+
+async def extend():
+    async with asyncio.TaskGroup():
+        current_job().extend(60)
+
+@mq.job(name="extends", timeout_error=TimeLimitExceeded, **times_out | dict(max_attempts=2, backoff=0))
+def extends():
+    if current_job().attempt == 2:
+        return 7
+    try:
+        hang()
+    except TimeLimitExceeded:
+        asyncio.run(extend())
+"""
+    job = mq.remote("extends").enqueue()
+    start(more)
+    assert job.get(40) == 7

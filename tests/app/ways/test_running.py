@@ -22,7 +22,7 @@ from echomq import EchoMQ, Worker, current_job, jobs, mint
 from echomq.errors import ResultError
 from support.apps import burst
 from support.consumer_scene import until
-from support.ways_to_run import INTERRUPTIONS, KINDS, WITH_MIDDLEWARE, WITHOUT_MIDDLEWARE, events_in, job_name
+from support.ways_to_run import GROUPS, INTERRUPTIONS, KINDS, WITH_MIDDLEWARE, WITHOUT_MIDDLEWARE, events_in, job_name
 
 HOSTS = ("worker", "drain", "drain with one slot", "eager", "async eager")
 
@@ -47,6 +47,7 @@ class Expected:
 RETURNED, INTERRUPTED = ("started", "returned"), ("started", "interrupted")
 SUCCESS = Expected("completed: 7", RETURNED, "commit", "after")
 NO_RESULT = replace(SUCCESS, end="completed: ResultError")
+GROUP_RUNS_AGAIN, GROUP_IS_FINAL = "error ExceptionGroup, runs again", "error ExceptionGroup, final"
 EXPECTED = {
     "returns": SUCCESS,
     "returns NaN": NO_RESULT,
@@ -59,6 +60,13 @@ EXPECTED = {
     "exits": Expected("dead: SystemExit: 3", hook="error SystemExit, final"),
     "snoozes": Expected("scheduled: 0 failures", hook="error Snooze, runs again"),
     "discards": Expected("dead: discarded: no use", hook="error Discard, final"),
+    "group snoozes": Expected("scheduled: 0 failures", hook=GROUP_RUNS_AGAIN),
+    "group discards": Expected("dead: discarded: no use", hook=GROUP_IS_FINAL),
+    "group cancels": Expected("dead: cancelled: no use", hook=GROUP_IS_FINAL),
+    "group retries once": SUCCESS,
+    "group matches discard_on": Expected("dead: PermissionError: no", hook=GROUP_IS_FINAL),
+    "group snoozes and raises": Expected("dead: KeyError: 'no' (and IndexError)", hook=GROUP_IS_FINAL),
+    "group disagrees once": SUCCESS,
     "fails in hook before": Expected("dead: OSError: hook before", (), None),
     "fails in hook after": SUCCESS,
     "fails in hook around": replace(SUCCESS, end="dead: OSError: hook around"),
@@ -68,7 +76,12 @@ EXPECTED = {
     "is cancelled": Expected("dead: cancelled", INTERRUPTED, hook="error CancelledError, final"),
     "is stopped": Expected("pending: 0 failures", INTERRUPTED, hook="error CancelledError, runs again"),
 }
-FIRST_OF_TWO_ATTEMPTS = Expected("", hook="error KeyError, runs again")
+FIRST_OF_TWO_ATTEMPTS = {
+    "raises once": Expected("", hook="error KeyError, runs again"),
+    "group retries once": Expected("", hook=GROUP_RUNS_AGAIN),
+    "group disagrees once": Expected("", hook=GROUP_RUNS_AGAIN),
+}
+DEAD_AT_ONCE = ("discards", "is cancelled", "group discards", "group cancels", "group matches discard_on")
 
 
 @dataclass
@@ -95,6 +108,8 @@ class Cell:
         return (self.has_middleware or "hook" not in event) and (self.has_dependency or "dependency" not in event)
 
     def has_meaning(self):
+        if "step" in self.kind:  # the values and interruptions of steps have their own tests
+            return self.outcome in GROUPS
         if self.outcome in ("returns a count", "returns too many", "returns too few"):
             return "batch" in self.kind
         if self.outcome == "is stopped":
@@ -135,7 +150,7 @@ def in_a_thread(cell, expected):
 
 
 def expected_events(cell):
-    earlier = FIRST_OF_TWO_ATTEMPTS.events() if cell.outcome == "raises once" else []
+    earlier = FIRST_OF_TWO_ATTEMPTS[cell.outcome].events() if "once" in cell.outcome else []
     return [event for event in earlier + expected_of(cell).events() if cell.has(event)]
 
 
@@ -146,7 +161,7 @@ async def send(mq, cell, folder):
     cell.path = folder / f"{job_name(cell.kind, cell.has_dependency)} {cell.outcome} {cell.timeout_ms}"
     cell.path.touch()
     # A job that must not run again has a second attempt, so that a retry would show.
-    is_failure = EXPECTED[cell.outcome].end.startswith("dead") and cell.outcome not in ("discards", "is cancelled")
+    is_failure = EXPECTED[cell.outcome].end.startswith("dead") and cell.outcome not in DEAD_AT_ONCE
     options = {"timeout": cell.timeout_ms / 1_000} if cell.outcome == "times out" else {}
     job = mq.jobs[job_name(cell.kind, cell.has_dependency)].options(max_attempts=1 if is_failure else 2, **options)
     arguments = cell.outcome, str(cell.path)

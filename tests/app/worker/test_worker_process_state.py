@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -238,3 +239,21 @@ def test_embedded_server_path_is_unchanged_by_chdir(tmp_path: Path, monkeypatch:
     before = repr(connections.server.source())
     monkeypatch.chdir(tmp_path.parent)
     assert repr(connections.server.source()) == before
+
+
+@pytest.mark.usefixtures("with_and_without_preload")
+def test_each_run_in_a_job_process_starts_with_the_decimal_context_of_the_import(mq, server, queue, tmp_path):
+    more = """
+import decimal
+decimal.getcontext().rounding = decimal.ROUND_HALF_UP
+
+@mq.job(name="price", process=True)
+def price():
+    rounded = str(round(decimal.Decimal("2.665"), 2))
+    decimal.getcontext().rounding = decimal.ROUND_DOWN
+    return rounded
+"""
+    jobs = [mq.remote("price").enqueue() for _ in range(2)]
+    with closing(Process(tmp_path, NOTING + more, server, queue, "--burst", "--pool", "1")) as worker:
+        assert worker.wait() == 0, worker.log
+    assert [job.get(0) for job in jobs] == ["2.67", "2.67"]

@@ -4,6 +4,9 @@ They start in the order they were registered, dependencies last, and stop in rev
 start and the earlier ones are stopped. A shutdown hook counts as started once everything before it has started. All of
 this happens in one task on the worker's loop. A dependency that was not required at the start is built in that task
 too, when a job first needs it.
+
+If a task group in a hook or dependency fails, it cancels that task, which closes everything. The lifespan is then
+*lost*, and its process must start no further job.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, contextmanager, nullcontext
 from contextvars import copy_context
 from typing import Any, Final, TypeAlias, cast
@@ -27,7 +30,7 @@ from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.depends import Dependency, FactoryKind
 from echomq.identity.callables import is_awaitable
 from echomq.identity.errors import InvalidInputError
-from echomq.runtime.error_text import one_line
+from echomq.runtime.error_text import summary
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -37,14 +40,27 @@ CLEANUP_TIMEOUT_S: Final = 2.0
 _BuildRequest: TypeAlias = tuple[Dependency, asyncio.Future[BaseException | None]] | None
 """A request to the lifespan's task: a dependency to build and a future for its error, or None to shut down."""
 
+LOSS_TEXT: Final = "a lifespan or a worker-scoped dependency ended by itself"
+
 
 class Lifespan:
     """Starts and stops the hooks and worker-scoped dependencies of an app.
 
     With `in_callers_scope`, jobs use the database connection and app context of the code that runs them.
+
+    If the lifespan is lost after its startup, `on_lost` is called before anything is closed. After a loss, `stop` waits
+    at most `lost_cleanup_s` seconds, because a cleanup may be waiting for the task that has failed.
     """
 
-    def __init__(self, *, in_callers_scope: bool = False) -> None:
+    def __init__(
+        self,
+        *,
+        in_callers_scope: bool = False,
+        on_lost: Callable[[], None] = lambda: None,
+        lost_cleanup_s: float = 30.0,
+    ) -> None:
+        self._on_lost = on_lost
+        self._lost_cleanup_s = max(lost_cleanup_s, CLEANUP_TIMEOUT_S)
         self._in_callers_scope = in_callers_scope
         self.layers: list[Layer] = []
         """The middleware for the frameworks that were set up when startup finished."""
@@ -62,6 +78,14 @@ class Lifespan:
         """The names of the jobs whose worker-scoped dependencies are all built."""
         self.closing: str | None = None
         """The name of the hook or dependency that is being shut down."""
+        self.is_lost = False
+        self._loss: tuple[str, BaseException | None] | None = None
+        """The name of the hook or dependency that caused the loss, and its error. They are known once it is closed."""
+        self._is_stopping = False
+        """Whether this class has told its task to end.
+
+        `Task.cancelling()` can't tell, because before Python 3.13 a task group that has failed leaves it above zero.
+        """
 
     def require(self, dependencies: Iterable[Dependency]) -> None:
         """Register the worker-scoped dependencies among `dependencies` to be built at startup."""
@@ -101,6 +125,7 @@ class Lifespan:
         `StartupError`."""
         self._hooks = tuple(hooks)
         self._task, self._context, self._build_requests = None, copy_context(), asyncio.Queue[_BuildRequest]()
+        self.is_lost, self._loss, self._is_stopping = False, None, False
         self._provided.clear()
         self.state.clear()
         self.values.clear()
@@ -113,12 +138,22 @@ class Lifespan:
         try:
             with open_to_hooks():
                 await asyncio.wait((started, task), return_when=asyncio.FIRST_COMPLETED)
+            if started.cancelled():
+                await self.raise_if_lost()
         except asyncio.CancelledError:
             await self._cancel_and_wait(task)
             raise
         enable_loggers()  # a hook may have set up a framework, whose logging setup disables other loggers
-        if task.done():
+        if not started.done():
             task.result()
+
+    async def raise_if_lost(self) -> None:
+        """If the lifespan is lost, wait until everything is closed, and raise `StartupError` with the cause."""
+        if self.is_lost:
+            await self.stop()
+            name, error = self._loss or ("some code", None)
+            what = "cancelled the task that keeps them open" if error is None else f"raised {summary(error)}"
+            raise StartupError(f"{LOSS_TEXT}: {name} {what}") from error
 
     def _new_task(self, started: asyncio.Future[None]) -> asyncio.Task[None]:
         """Create the task that starts and stops everything.
@@ -136,13 +171,15 @@ class Lifespan:
         while not self._build_requests.empty():
             self._build_requests.get_nowait()  # the job that requested this dependency is no longer waiting
         self._build_requests.put_nowait(None)
-        if self._task is None or self._task.cancelling():
+        if self._task is None or self._is_stopping:
             return
+        self._is_stopping = True
         if self._is_building:
             self._task.cancel()
         hurried = asyncio.ensure_future((hurry or asyncio.Event()).wait())
+        limit_s = self._lost_cleanup_s if self.is_lost else None
         try:
-            await asyncio.wait((self._task, hurried), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((self._task, hurried), timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)
         finally:
             hurried.cancel()
         if not self._task.done():
@@ -155,11 +192,12 @@ class Lifespan:
         return self._task is not None and not self._task.done()
 
     async def _cancel_and_wait(self, task: asyncio.Task[None]) -> None:
+        self._is_stopping = True
         task.cancel()
         await asyncio.wait((task,), timeout=CLEANUP_TIMEOUT_S)
 
     async def _run(self, started: asyncio.Future[None]) -> None:
-        async with AsyncExitStack() as stack:
+        async with AsyncExitStack() as stack, self._noticing_loss(started):
             if django_connections.is_set_up() and not self._in_callers_scope:
                 await stack.enter_async_context(django_connections.in_task())
             for kind, function in self._hooks:
@@ -179,6 +217,19 @@ class Lifespan:
             while (request := await self._build_requests.get()) is not None:
                 need, built = request
                 built.set_result(None if need.factory in self.values else await self._open_late(need, stack))
+
+    @asynccontextmanager
+    async def _noticing_loss(self, started: asyncio.Future[None]) -> AsyncGenerator[None]:
+        try:
+            yield
+        except asyncio.CancelledError:
+            if not self._is_stopping:
+                self.is_lost = True
+                if started.done():
+                    self._on_lost()
+                else:
+                    started.cancel()
+            raise
 
     async def _open_late(self, need: Dependency, stack: AsyncExitStack) -> BaseException | None:
         self._is_building = True
@@ -237,14 +288,23 @@ class Lifespan:
         return inner
 
     async def _close(self, function: Callable[[], object], name: str) -> None:
-        self.closing = name
+        task = cast("asyncio.Task[None]", self._task)
+        self.closing, cancellations, failure = name, task.cancelling(), None
         try:
             await _call(function)
         except BaseException as error:
             _raise_if_cancelled(error)
-            log.exception("%s raised an exception while the worker was shutting down", name)
+            failure = error
+            if self.is_lost:
+                log.exception("%s raised an exception; closing all lifespans and worker-scoped dependencies", name)
+            else:
+                log.exception("%s raised an exception while the worker was shutting down", name)
         finally:
             self.closing = None
+        # Other cleanups may fail as a result of the loss. A task group or cancel scope withdraws its own cancellation
+        # when it exits, which identifies the cause. If none does, the first error counts.
+        if self.is_lost and (task.cancelling() < cancellations or (failure is not None and self._loss is None)):
+            self._loss = name, failure
 
 
 def needs_of(job: JobFunction[..., Any]) -> str | None:
@@ -283,7 +343,7 @@ def _raise_if_cancelled(error: BaseException) -> None:
 
 def _startup_error(source: str, error: BaseException) -> StartupError:
     log.error("%s raised an exception, so the worker could not start", source, exc_info=error)
-    return StartupError(f"{source} raised {type(error).__name__}: {one_line(error)}")
+    return StartupError(f"{source} raised {summary(error)}")
 
 
 def _name(function: Callable[..., object]) -> str:

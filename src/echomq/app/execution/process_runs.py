@@ -65,7 +65,8 @@ class ProcessRuns:
 
     async def _run_singly(self, run: Run, token: CancelToken | None, context: JobContext) -> Outcome:
         async def check() -> Outcome | None:
-            if refusal := self._rules.check_time(run, token) or self._rules.check_lane(run, token):
+            rules = self._rules
+            if refusal := rules.check_lifespan() or rules.check_time(run, token) or rules.check_lane(run, token):
                 return await outcome_of(refusal)
             refusal = await check_before_process(run.job, run.queue, token)
             set_started(token, has_started=refusal is None)

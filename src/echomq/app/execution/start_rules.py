@@ -1,7 +1,8 @@
 """Decides whether a claimed job may start on this worker now, and what happens to the job otherwise.
 
 A job may not start if it has expired, is outside its hours, has stalled and must wait for a turn, or needs code that
-only another worker may have. It also may not start if another job on this worker has paused its lane since the claim.
+only another worker may have. It also may not start if another job on this worker has paused its lane since the claim,
+or if the lifespan is lost.
 """
 
 from __future__ import annotations
@@ -54,6 +55,10 @@ class StartRules:
             return None
         return RELEASED if lane_pauses.has_pause_since(run.queue, lane, token.asked_at) else None
 
+    def check_lifespan(self) -> Outcome | None:
+        """Release a job if the lifespan is lost. Eager mode has no other worker to leave the job to."""
+        return RELEASED if self._host.lifespan.is_lost and self._host.has_server else None
+
     def check_turn(self, run: Run, token: CancelToken | None) -> Outcome | None:
         """Return None if a stalled job may run now, or an outcome that postpones it if too many stalled jobs run."""
         if self._host.isolation is None or not isinstance(token, ActiveJob):
@@ -65,13 +70,14 @@ class StartRules:
 
         The job may have expired, left its hours, lost its lease or had its lane paused. The pause is ignored if
         `was_called` is set, which means that the job was in a failed call that is being repeated in halves. Such a job
-        has already started, and if a pause returned it to its queue, its failure would never be counted.
+        has already started, and if a pause returned it to its queue, its failure would never be counted. The same
+        goes for a lost lifespan.
         """
         if isinstance(token, ActiveJob) and token.lease_ends <= monotonic():
             return not_begun(token)
         if self._host.is_job_process and token is not None and token.check():
             return RELEASED  # the whole batch was cancelled, and this process's worker settles its jobs
-        if not was_called and (handed_back := self.check_lane(run, token)):
+        if not was_called and (handed_back := self.check_lifespan() or self.check_lane(run, token)):
             return handed_back
         refusal = self._check_expiry(run.queue, run.envelope) or self._check_hours(run)
         return refusal if isinstance(refusal, Outcome) else None

@@ -29,6 +29,8 @@ the import and before the startup hooks.
 """
 
 _BACKOFF: Final = Exponential(base=500, cap=30_000)
+_AFTER_LOSS_S: Final = 0.5
+"""The pause before a process with a lost lifespan is replaced, in case each new process loses its lifespan too."""
 _LONG_LOAD_S: Final = 10.0
 """A warning is logged when a load has taken this long, and again each time its duration doubles."""
 
@@ -65,7 +67,7 @@ class Place:
         self._long_load: asyncio.TimerHandle
 
     def has_loaded(self, needs_of: str | None) -> bool:
-        return self.process is not None and needs_of in self.process.loaded and self.process.is_usable
+        return self.process is not None and needs_of in self.process.loaded and self.process.takes_jobs
 
     def is_ready(self, needs_of: str | None, *, fresh: bool = False) -> bool:
         """Whether a job can start in this place at once. With `fresh`, the process must not have run any job."""
@@ -89,7 +91,7 @@ class Place:
 
     def begin_load(self, needs_of: str | None, *, fresh: bool = False) -> None:
         """In the background, start a process if needed and build the dependencies of the job `needs_of`."""
-        if self.process is not None and (not self.process.is_usable or (fresh and self._is_used())):
+        if self.process is not None and (not self.process.takes_jobs or (fresh and self._is_used())):
             self.retire()
         self._tried.add(needs_of)
         self.begin(self._load(needs_of), needs_of)
@@ -144,16 +146,28 @@ class Place:
             self._long_load.cancel()
 
     async def _new_process(self) -> JobProcess:
+        if self._predecessor is not None and self._predecessor.lifespan_lost.done():
+            await asyncio.sleep(_AFTER_LOSS_S)
         if self._predecessor is not None and self._predecessor.has_dependencies:
             # Wait until the previous process has exited, because a GPU may lack the memory for two copies of the
             # dependencies.
             await asyncio.shield(self._predecessor.exited)
         process = self.process = self._start(self._number)
         process.exited.add_done_callback(lambda exited: self._on_exit(process, exited.result()))
+        process.lifespan_lost.add_done_callback(lambda lost: self._on_lifespan_lost(process, lost.result()))
         return process
 
+    def _is_idle_with(self, process: JobProcess) -> bool:
+        return process is self.process and self.task is None and not self.has_job
+
+    def _on_lifespan_lost(self, process: JobProcess, why: str) -> None:
+        log.warning("%s will be replaced, because %s", self._name, why)
+        if self._is_idle_with(process):
+            self.retire()
+            self._on_change(self)
+
     def _on_exit(self, process: JobProcess, code: int) -> None:
-        if process is self.process and self.task is None and not self.has_job:
+        if self._is_idle_with(process):
             if not process.is_killed:
                 log.warning("%s ended with %s while it was idle", self._name, exit_text(code))
                 self._back_off()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
+from collections import deque
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, fields
@@ -66,15 +67,25 @@ def ignore_extension(_: int) -> None:
 
 
 class _Inbox(asyncio.Protocol):
-    """The messages from a job process. They are kept until they are read, so a cancelled reader loses none."""
+    """The messages from a job process. They are kept until they are read, so a cancelled reader loses none.
 
-    def __init__(self) -> None:
+    The report of a lost lifespan resolves `lifespan_lost` instead, because nothing reads while the process is idle.
+    """
+
+    def __init__(self, lifespan_lost: asyncio.Future[str]) -> None:
+        self._lifespan_lost = lifespan_lost
+        self._messages = deque[list[Any]]()
         self._frames = Frames()
         self._changed = asyncio.Event()
         self._closed = False
 
     def data_received(self, data: bytes) -> None:
         self._frames.feed(data)
+        while (message := self._frames.next()) is not None:
+            if message[0] == "lifespan lost":
+                self._lifespan_lost.set_result(message[1])
+            else:
+                self._messages.append(message)
         self._changed.set()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002  (asyncio names it)
@@ -83,10 +94,10 @@ class _Inbox(asyncio.Protocol):
 
     async def next(self) -> list[Any] | None:
         """Wait for a message. Return None if no more will come."""
-        while (message := self._frames.next()) is None and not self._closed:
+        while not (self._messages or self._closed):
             self._changed.clear()
             await self._changed.wait()
-        return message
+        return self._messages.popleft() if self._messages else None
 
 
 class JobProcess:
@@ -110,6 +121,8 @@ class JobProcess:
         self._runs = 0
         self.is_killed = False
         self.exited: asyncio.Future[int] = self._loop.create_future()
+        self.lifespan_lost: asyncio.Future[str] = self._loop.create_future()
+        """Resolved with a description if the process's lifespan is lost. The process must then be replaced."""
         try:
             with ExitStack() as on_error:
                 ours, theirs = system.socket_pair()
@@ -127,7 +140,7 @@ class JobProcess:
         self._cancels = ProcessLink(ours)
         self._process = process
         threading.Thread(target=self._wait, name="echomq job process", daemon=True).start()
-        self._inbox = _Inbox()
+        self._inbox = _Inbox(self.lifespan_lost)
         self._transport: asyncio.Transport | None = None
 
     async def ready(self, needs_of: str | None = None) -> None:
@@ -228,6 +241,10 @@ class JobProcess:
     @property
     def is_usable(self) -> bool:
         return not (self.is_killed or self.exited.done())
+
+    @property
+    def takes_jobs(self) -> bool:
+        return self.is_usable and not self.lifespan_lost.done()
 
     async def outcome(self, on_extend: Callable[[int], None] = ignore_extension) -> Outcome:
         """Wait for the outcome of the running job. Raises `JobProcessDiedError` if the process dies."""

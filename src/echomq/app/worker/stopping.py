@@ -28,6 +28,10 @@ class Stopping:
         self._hurry = hurry
         self.requested = asyncio.Event()
         self.at_once = asyncio.Event()
+        self.begun = asyncio.Event()
+        """Set when a stop is requested, or when the worker fails."""
+        self.has_failed = False
+        """Whether the worker is stopping because its lifespan is lost."""
         self.was_ever_requested = False
         """Whether a stop was ever requested. Unlike `requested`, this is set even while the loop is blocked."""
         self.may_exit = True
@@ -48,6 +52,7 @@ class Stopping:
     def reset(self) -> None:
         """Start accepting stop requests, for a worker that serves on the running loop."""
         self.requested, self.at_once = asyncio.Event(), asyncio.Event()
+        self.begun, self.has_failed = asyncio.Event(), False
         self._loop = asyncio.get_running_loop()
 
     def using(self, notice: StopNotice) -> closing[StopNotice]:
@@ -101,9 +106,21 @@ class Stopping:
 
     # Methods that run on the worker's event loop
 
-    def _request(self, at_once: bool) -> None:
-        if not self.requested.is_set() and not self.may_exit:
+    def fail(self) -> None:
+        """Stop because the lifespan is lost. This is no request, so a first signal still leaves the grace period.
+
+        A worker that was already told to stop doesn't fail, since the services that it uses may be stopping with it.
+        """
+        self.has_failed = not self.requested.is_set()
+        self._begin()
+
+    def _begin(self) -> None:
+        if not self.begun.is_set() and not self.may_exit:
             self.stop_claiming()
+        self.begun.set()
+
+    def _request(self, at_once: bool) -> None:
+        self._begin()
         self.requested.set()
         if at_once:
             self.at_once.set()
@@ -119,11 +136,11 @@ class Stopping:
     async def shut_down(self, *, is_worn: bool) -> None:
         """Stop the consumers and the job processes.
 
-        A worker at a recycling limit (`is_worn`) waits for its jobs indefinitely, until a stop is requested.
+        A worker at a recycling limit (`is_worn`) waits for its jobs indefinitely, until it fails or is told to stop.
         """
         # Pass a grace period of at least 1 ms. The consumers may already be stopping, and a second `stop` with a grace
         # of 0 would give cancelled jobs no time to clean up.
-        grace_ms = _FOREVER_MS if is_worn and not self.requested.is_set() else max(self.grace_ms, 1)
+        grace_ms = _FOREVER_MS if is_worn and not self.begun.is_set() else max(self.grace_ms, 1)
         stop_tasks = self._stop_consumers(grace_ms)
         shortening = asyncio.ensure_future(self._shorten_grace(is_worn=is_worn))
         try:
@@ -141,7 +158,7 @@ class Stopping:
 
     async def _shorten_grace(self, *, is_worn: bool) -> None:
         if is_worn:
-            await self.requested.wait()
+            await self.begun.wait()
             self._stop_tasks = self._stop_consumers(self.grace_ms)
         await self.at_once.wait()
         if self._host.pool is not None:

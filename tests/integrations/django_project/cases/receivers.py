@@ -1,5 +1,6 @@
 """A task sends its signals only if something would notice them."""
 
+import asyncio
 import logging
 from decimal import Decimal
 from importlib import import_module
@@ -9,7 +10,7 @@ from shop import tasks
 from shop.framework import PACKAGES, signals, task
 
 from cases.base import Committing, refreshed
-from echomq import chain, previous
+from echomq import Discard, Snooze, chain, previous
 from echomq.django import drain, mq
 
 heard = []
@@ -47,6 +48,17 @@ def converts(order, items, error=False):
 @task(max_attempts=2, backoff=0)
 async def aconverts(order, items, error=False):
     converts.func(order, items, error)
+
+
+@task(max_attempts=2, backoff=0, retry_on=ConnectionError)
+async def ain_group(outcome):
+    async with asyncio.TaskGroup():
+        raise {"snoozes": Snooze(3_600), "discards": Discard("no use"), "fails": ConnectionError()}[outcome]
+
+
+@task(max_attempts=2, backoff=0, retry_on=ConnectionError)
+def in_group(outcome):
+    asyncio.run(ain_group.func(outcome))
 
 
 class Receivers(Committing):
@@ -115,6 +127,17 @@ class Receivers(Committing):
         chain(first.s(), second.s(previous(), [1, 2])).enqueue()
         drain(raise_errors=True)
         assert (heard[-1].status, heard[-1].args) == ("SUCCESSFUL", [{"total": "9.50"}, [1, 2]])
+
+    def test_result_and_signal_follow_the_exception_in_a_task_group(self):
+        signals.task_finished.connect(receive)
+        for grouping in (in_group, ain_group):
+            for outcome, classes in {"snoozes": [], "discards": [Discard], "fails": [ConnectionError] * 2}.items():
+                heard.clear()
+                sent = grouping.enqueue(outcome)
+                drain()
+                assert refreshed(sent).status == ("FAILED" if classes else "READY")
+                assert [error.exception_class for error in sent.errors] == classes
+                assert [error.exception_class for result in heard for error in result.errors] == classes
 
     def test_enabled_logger_gets_both_lines(self):
         for package in PACKAGES:

@@ -28,7 +28,7 @@ def name_leftover_threads() -> None:
 
 
 def limit_exit(limit_s: float, code: int = 0) -> None:
-    """Make sure that the process exits, because a supervisor keeps only a few replaced workers at a time.
+    """Make sure that the process of a replaced or failed worker exits, because nothing else will kill it.
 
     Threads and `multiprocessing` children get `limit_s` seconds, and the `atexit` functions as much again. If a limit
     is reached, the process exits with `code`.

@@ -29,12 +29,18 @@ class ProcessEnd:
     """Ends the process, or restarts it if `restart()` returns a `Restart`. `atexit` functions get `limit_s` seconds."""
 
     def __init__(
-        self, lifespan: Lifespan, job_log: JobLog, limit_s: float, restart: Callable[[], Restart | None]
+        self,
+        lifespan: Lifespan,
+        job_log: JobLog,
+        limit_s: float,
+        restart: Callable[[], Restart | None],
+        exit_code: Callable[[], int],
     ) -> None:
         self._lifespan = lifespan
         self._job_log = job_log
         self._limit_s = limit_s
         self._restart = restart
+        self._exit_code = exit_code
         self._held: HeldJobs | None = None
         # Neither lock is ever released, so a second thread blocks until the first has ended the process.
         self._in_order = threading.Lock()
@@ -92,7 +98,9 @@ class ProcessEnd:
         own_process.call_briefly(write_log)
         if (restart := self._restart()) is not None:
             restart()
-        own_process.end_process(0, partial(self._held.hand_back, ready) if self._held and ready else None)
+        own_process.end_process(
+            self._exit_code(), partial(self._held.hand_back, ready) if self._held and ready else None
+        )
 
     def _describe_unfinished(self) -> str:
         for stack in _stacks():

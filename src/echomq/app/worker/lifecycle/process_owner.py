@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import nullcontext
 from functools import partial
 from typing import Protocol
@@ -45,7 +46,7 @@ class ProcessOwner:
         self._host = host
         self.end_s = stopping.grace_ms / 1_000 + own_process.MARGIN_S
         """How long this process, or one of its job processes, may take to end."""
-        self._end = ProcessEnd(host.lifespan, job_log, self.end_s, self._due_restart)
+        self._end = ProcessEnd(host.lifespan, job_log, self.end_s, self._due_restart, self._exit_code)
         self.owns_process = False
         self._restart: Restart | None = None
         self._was_signalled = False
@@ -73,22 +74,30 @@ class ProcessOwner:
             self.owns_process = False
 
     def _run_loop(self) -> None:
-        stopping, host = self._stopping, self._host
         # Don't use the runner in a `with` block, because exiting the block would wait for every thread.
         runner = own_process.new_runner()
         try:
-            own_process.run_to_completion(runner, self._serve_with_signals(), lambda: stopping.takes_requests)
+            own_process.run_to_completion(runner, self._serve_with_signals(), lambda: self._stopping.takes_requests)
         except BaseException:
-            runner.close()
+            if self._stopping.has_failed:
+                self._close_or_exit(runner)
+            else:
+                runner.close()
             raise
+        self._close_or_exit(runner)
+
+    def _close_or_exit(self, runner: asyncio.Runner) -> None:
+        """Close the loop of a worker that has stopped, or end the process if a job or a hook may still be running."""
+        stopping, host = self._stopping, self._host
         running = host.in_threads or abandoned_tasks.still_running(runner.get_loop())
         cannot_wait = self._due_restart() is not None or (self._is_dedicated() and stopping.at_once.is_set())
         if not (running or cannot_wait or self._was_cut_short or host.lifespan.stuck):
             # Start watching first, because closing the runner waits for the threads of its executor.
             if self._may_end_process():
                 exit_watch.name_leftover_threads()
-            if self._worker.supervised and self._worker.worn is not None:
-                exit_watch.limit_exit(self.end_s)
+            is_replaced = self._worker.supervised and self._worker.worn is not None
+            if is_replaced or (stopping.has_failed and self._is_dedicated()):
+                exit_watch.limit_exit(self.end_s, self._exit_code())
             runner.close()
             if self._worker.standalone:
                 self._signals.ignore_duplicates_at_exit()
@@ -166,6 +175,9 @@ class ProcessOwner:
                 "jobs will stall"
             )
             own_process.end_process(1)
+
+    def _exit_code(self) -> int:
+        return 1 if self._stopping.has_failed else 0
 
     def _is_dedicated(self) -> bool:
         return self._worker.standalone or self._worker.supervised
