@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections import OrderedDict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
@@ -100,7 +100,7 @@ ALTERED = [
     (Box, Box(Colour.RED), r"at \.content: a Colour arrives as a str"),
     (Box, Box(Box()), r"at \.content: a Box arrives as a dict"),
     (Box, Box({"a": [0, {1: 2}]}), r"at \.content\['a'\]\[1\]: the key 1 arrives as '1'"),
-    (dict[str, list[Note]], {"a": [Note(UUID(int=1))]}, r"at \['a'\]\[0\]\.content: an UUID arrives as a str"),
+    (dict[str, list[Note]], {"a": [Note(UUID(int=1))]}, r"at \['a'\]\[0\]\.content: a UUID arrives as a str"),
     (Row, Row(NOW), r"at \.content: a datetime"),
     (Page, {"content": {1}}, r"at \['content'\]: a set arrives as a list"),
     (Page, {"content": 1, "more": 2}, "of 2 keys 1 arrive"),
@@ -113,7 +113,7 @@ ALTERED = [
     (dict[int | str, int], {1: 1}, "the key 1 arrives as '1'"),
     (dict[int | str, int], {1: 1, "1": 2}, "of 2 keys 1 arrive"),
     (float, 2**60 + 1, "1152921504606846977 arrives as 1.15"),
-    (str, UUID(int=1), "an UUID arrives as a str"),
+    (str, UUID(int=1), "a UUID arrives as a str"),
     (datetime, BEFORE_ZONES, r"datetime\.datetime\(1890.* arrives as"),
     (datetime, datetime(2026, 1, 1, tzinfo=timezone(timedelta(seconds=90))), r"datetime\.datetime\(2026.* arrives as"),
 ]
@@ -174,8 +174,8 @@ def test_values_that_do_not_compare_equal_to_their_copy_still_round_trip() -> No
     assert through(list[Decimal], [Decimal("sNaN")])[0].is_snan()
 
 
-@pytest.mark.parametrize("annotation", [Iterable[int], OrderedDict[str, int]])
+@pytest.mark.parametrize("annotation", [Iterator[int], OrderedDict[str, int]])
 def test_error_names_the_unsupported_generic_type(annotation: Any) -> None:
-    value: Any = [] if annotation == Iterable[int] else {}
-    with pytest.raises(JobDefinitionError, match=r"(Iterable|OrderedDict) cannot be decoded from JSON; use"):
+    value: Any = [] if annotation == Iterator[int] else {}
+    with pytest.raises(JobDefinitionError, match=r"(Iterator|OrderedDict) cannot be decoded from JSON; use"):
         through(annotation, value)

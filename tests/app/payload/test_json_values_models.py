@@ -158,7 +158,7 @@ def test_unambiguous_union_round_trips(annotation: Any, values: list[Any]) -> No
     assert [sent(annotation, value) for value in values] == values
 
 
-@pytest.mark.parametrize("annotation", [datetime | str, Order | int, Order | Strict, Basket | Parcel, Size | UUID])
+@pytest.mark.parametrize("annotation", [datetime | str, Order | int, Order | dict, Basket | Parcel, Size | UUID])
 def test_ambiguous_union_is_rejected_at_job_definition(annotation: Any) -> None:
     with pytest.raises(JobDefinitionError, match="argument 'value' of job 'take' has an unsupported annotation"):
         arguments(annotation)

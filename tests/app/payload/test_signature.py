@@ -174,7 +174,7 @@ def circle() -> list[Any]:
         (b"x", "a bytes arrives as something else"),
         ({1, 2}, "a set arrives as something else"),
         (datetime.now(UTC), "a datetime arrives as something else"),
-        ([uuid4()], r"at \[0\]: an UUID arrives"),
+        ([uuid4()], r"at \[0\]: a UUID arrives"),
         (Decimal(1), "a Decimal arrives"),
         (Point(1), "a Point arrives"),
         (Colour.RED, "a Colour arrives"),

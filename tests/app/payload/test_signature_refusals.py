@@ -67,9 +67,9 @@ def taking(annotation: Any) -> Any:
         (list[UUID | str], r"the members of uuid.UUID \| str are all text in JSON"),
         (list[int] | set[int], r"list\[int\] \| set\[int\] are all lists in JSON"),
         (dict[str, int] | Page, r"are all objects in JSON, so they cannot be told apart: use only one of the types"),
-        (Page | Sheet, r"Page \| .*Sheet are all objects in JSON, .* class Page\(msgspec.Struct, tag=True\)"),
+        (Page | Sheet | int, r"Page \| .*Sheet.* are all objects in JSON, .* class Page\(msgspec.Struct, tag=True\)"),
         (Box | Crate, r"Box \| .*Crate are all objects in JSON, .*tag=True"),
-        (Model | int, "a class that msgspec does not know, which can form a union only with None: use only one of"),
+        (Model | int, "cannot be combined: use only one of"),
     ],
 )
 def test_ambiguous_union_is_rejected_by_the_decorator(annotation: Any, says: str) -> None:

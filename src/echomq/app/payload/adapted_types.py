@@ -3,7 +3,8 @@
 msgspec supports an enum only if its values are all strings or all integers. Any other enum is serialized by its
 members' names.
 
-For values of types that msgspec does not know, see `extra_types.py`.
+For values of types that msgspec does not know, see `extra_types.py`. Arguments may have further annotations: see
+`argument_types.py`.
 """
 
 from __future__ import annotations
@@ -36,7 +37,10 @@ class Adapted:
 
     def __init__(self, annotation: Any) -> None:
         self._stand_ins: dict[object, StandIn] = {}
-        self._fields: dict[object, dict[str, Any]] = {}
+        self._hidden: list[Any] = []
+        """The types that stand-ins read, and that msgspec therefore doesn't see."""
+        self.fields: dict[object, list[str]] = {}
+        """The field names of each class that a stand-in reads field by field."""
         self.enums = set[object]()
         """The enums that are serialized by member name."""
         self.annotation = self._adapt(annotation)
@@ -48,19 +52,19 @@ class Adapted:
         kind = type(cast("object", value))
         if kind in self.enums:
             return value.name
-        if kind in self._fields:
-            return {name: self.with_names(getattr(value, name)) for name in self._fields[kind]}
+        if kind in self.fields:
+            return {name: self.with_names(getattr(value, name)) for name in self.fields[kind]}
         if issubclass(kind, dict):
             return {self.with_names(key): self.with_names(item) for key, item in value.items()}
         return [self.with_names(item) for item in value] if issubclass(kind, list | tuple | set | frozenset) else value
 
     def custom_types(self) -> list[Any]:
         """Return the models, arrays and other types that need a hook, including those that a stand-in hides."""
-        hints = (self.annotation, *(hint for fields in self._fields.values() for hint in fields.values()))
+        hints = (self.annotation, *self._hidden)
         try:
             found = list(_custom_classes(msgspec.inspect.type_info(cast("Any", tuple)[hints]), set(), optional=True))
         except TypeError:  # msgspec 0.19 can decode a `Literal` of both numbers and text, but can't inspect it
-            return [_stand_in_for(object)]
+            return [stand_in_for(object)]
         return [kind.array or kind if isinstance(kind, StandIn) else kind for kind in found]
 
     def _adapt(self, annotation: Any) -> Any:
@@ -87,7 +91,7 @@ class Adapted:
             is_model(kind) or not kind.__module__.startswith("pydantic") or not is_pydantic_type(kind)
         ):
             return kind
-        stand_in = self._stand_ins[kind] = _stand_in_for(kind)
+        stand_in = self._stand_ins[kind] = stand_in_for(kind)
         if not has_unsupported_enum:
             # Pydantic's own types need a stand-in because msgspec checks the class of a decoded value, which may differ
             # from the annotation: an `EmailStr` value is a plain str.
@@ -97,23 +101,26 @@ class Adapted:
             stand_in.read = partial(_member, kind)
         else:
             hints, declared = get_type_hints(kind), getattr(kind, "__dataclass_fields__", {})
-            fields = self._fields[kind] = {
+            fields = {
                 name: self._adapt(hint)
                 for name, hint in hints.items()
                 if get_origin(hint) is not ClassVar and (name not in declared or declared[name].init)
             }
+            self.fields[kind] = list(fields)
+            self._hidden += fields.values()
             stand_in.read = partial(_record, kind, fields)
         return stand_in
 
 
 def row_of(array: Any) -> StandIn:
     """Return the type of one job's result, for a batch function that returns an array."""
-    row = _stand_in_for(object)
+    row = stand_in_for(object)
     row.read, row.array = partial(read_row, array), array
     return row
 
 
-def _stand_in_for(kind: type[object]) -> StandIn:
+def stand_in_for(kind: type[object]) -> StandIn:
+    """Return a new stand-in with the name of `kind`. The caller must set its `read`."""
     return StandIn(kind.__name__, (), {"__module__": kind.__module__})
 
 

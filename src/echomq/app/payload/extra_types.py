@@ -33,6 +33,7 @@ _WRITERS: Final[dict[type, Callable[[Any], object]]] = {
     timedelta: timedelta.__pos__,
 }
 _ADVICE: Final = {
+    ("builtins", "generator"): "a list",
     ("numpy", "ndarray"): "an array of real numbers, or its .tolist()",
     ("numpy", "datetime64"): 'its .astype("datetime64[us]").item()',
     ("pandas", "Series"): "its .tolist()",

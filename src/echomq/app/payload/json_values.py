@@ -265,7 +265,7 @@ encode_value: Final = msgspec.json.Encoder(enc_hook=enc_hook).encode
 def with_article(kind: type) -> str:
     """Return a class name with "a" or "an" before it."""
     name = kind.__name__
-    return f"{'an' if name[0] in 'aeiouAEIOU' else 'a'} {name}"
+    return f"{'an' if name[0] in 'aeiouAEIOU' and not name.startswith(('UU', 'UR', 'Us')) else 'a'} {name}"
 
 
 def with_path(path: str, why: str) -> str:
@@ -367,6 +367,8 @@ def _mismatch(value: object, arrived: object, style: ErrorStyle, path: str) -> s
         return with_path(path, f"{style.value(value)} arrives as {style.value(arrived)}, because {why}")
     if _both((list, tuple), value, arrived):  # don't quote the items, which may be models with excluded fields
         return with_path(path, f"of {len(cast('Sized', value))} items {len(cast('Sized', arrived))} arrive")
+    if issubclass(type(value), AbstractSet) and type(arrived) is list:
+        return with_path(path, f"{with_article(type(value))} arrives as a list: send a list, or annotate it as a set")
     if type(value) is type(arrived) or type(value) in _SCALARS:
         return with_path(path, f"{style.value(value)} arrives as {style.value(arrived)}")
     return with_path(

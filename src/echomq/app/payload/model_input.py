@@ -158,6 +158,8 @@ def with_cause(value: object, why: str) -> str:
     with suppress(Exception):  # a value's own hooks may raise anything
         if has_nan(value):
             return "it holds a NaN or an infinity, which have no form in JSON"
+    if any(getattr(model, "model_config", {}).get("table") for model in models):
+        return f"{why}; a SQLModel table ignores its annotations when it is read, so send its id"
     return f"{why}; a model's validators must accept what its serializers write, and not change it" if models else why
 
 

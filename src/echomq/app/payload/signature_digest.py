@@ -49,6 +49,8 @@ class _Types:
             return f"{self.describe(origin)}[{','.join(parts)}]"
         if isinstance(annotation, str | bytes | int | float | None):
             return ascii(annotation)
+        if isinstance(annotation, Enum):  # in a `Literal`
+            return f"{type(annotation).__name__}.{annotation.name}"
         if not hasattr(annotation, "__name__"):  # the metadata of an `Annotated` type
             values = [getattr(annotation, name) for name in _CONSTRAINTS if hasattr(annotation, name)]
             return f"{type(annotation).__name__}({','.join(map(self.describe, values))})"
