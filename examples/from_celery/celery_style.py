@@ -156,7 +156,7 @@ def signature_without_annotations(function: FunctionType) -> inspect.Signature:
 def instant(when: object) -> datetime:
     when = datetime.fromisoformat(when) if isinstance(when, str) else when
     if not isinstance(when, datetime):
-        raise TypeError(f"a time must be a datetime or ISO text, not {when!r}; for a delay, use countdown=seconds")
+        raise TypeError(f"a time must be a datetime or ISO text, not {when!r}; countdown takes an int or a float")
     return when.replace(tzinfo=when.tzinfo or UTC)  # as in Celery
 
 

@@ -6,9 +6,10 @@ from unittest.mock import create_autospec
 
 import pytest
 
-from echomq import EchoMQ, Retry, Worker, current_job, mint
+from echomq import EchoMQ, Retry, Worker, chain, current_job, mint
 from echomq.errors import EchoMQError
 from support.apps import burst
+from support.subprocesses import cli, python
 
 
 def test_celery_style_names_and_options_raise_with_the_echomq_equivalent() -> None:
@@ -61,11 +62,14 @@ ADVICE = {
     "result_expires": "use result_ttl",
     "at_front": "priority=1",
     "depends_on": "chain",
-    "task_id job_id _job_id": "own_id=",
+    "task_id job_id": "own_id=",
+    "_job_id": "dedup=.*own_id=",
+    "actor_name": "name=",
+    "time_limit job_timeout": "async function.*only timeout",
     "queue_name _queue_name task_routes": "queue=",
     "headers": "use meta",
     "link": "use on_success",
-    "link_error": "use on_dead",
+    "link_error on_retry_exhausted": "use on_dead",
     "timezone": "use tz",
     "include": "imports=",
     "broker": "one URL",
@@ -99,6 +103,8 @@ def test_other_habits_get_their_remedy():
         (lambda: mq.job(result_ttl=-1), "math.inf"),
         (lambda: mq.job("default"), "queue='default'"),
         (lambda: Retry(countdown=5), "seconds="),
+        (lambda: Retry(delay=1_000), "milliseconds="),
+        (lambda: EchoMQ(discard_on=Exception), r"@mq.job\(discard_on="),
         (lambda: Retry(max=3), "max_attempts=.*backoff="),
         (lambda: Worker(mq, queues=["tenant-*"]), "lanes"),
         (current_job, "catch echomq.errors.InvalidInputError"),
@@ -123,3 +129,34 @@ def test_worker_logs_one_line_for_its_jobs_with_max_attempts_and_no_backoff(serv
 def test_advice_does_not_hide_the_defaults_of_the_apps_constructor(monkeypatch):
     monkeypatch.setitem(EchoMQ.__init__.__kwdefaults__, "max_payload", 5_000)
     assert EchoMQ().max_payload == 5_000
+
+
+def test_unknown_name_in_jobs_is_a_key_error_with_advice():
+    mq = EchoMQ()
+    mq.job(name="send")(lambda: None)
+    with pytest.raises(KeyError, match=r"nearest: 'send'.*import") as caught:
+        mq.jobs["sned"]
+    assert (caught.value.args[0], mq.jobs.get("sned"), "sned" in mq.jobs) == ("sned", None, False)
+
+
+def test_sent_flow_says_how_to_forget_its_results(mq):
+    send = mq.job(name="send")(lambda: None)
+    with pytest.raises(AttributeError, match="for job in sent"):
+        chain(send.s(), send.s()).enqueue().forget()
+
+
+@pytest.mark.slow
+def test_celery_habits_on_the_command_line(server, tmp_path):
+    (tmp_path / "tasks.py").write_text("from echomq import EchoMQ\nmq = EchoMQ()\nmq.job(name='f')(lambda: None)")
+    worker = cli("worker", "tasks:mq", "--burst", "--log-level", "ERROR", folder=tmp_path, ECHOMQ_URL=server.url)
+    assert (worker.returncode, worker.stderr) == (0, "")
+    assert "use --log-level" in cli("worker", "-l", "INFO").stderr
+    assert "runs schedules" in cli("beat").stderr
+
+
+@pytest.mark.slow
+def test_app_that_is_run_as_a_script_is_told_of_its_second_copy(tmp_path):
+    app = "from echomq import EchoMQ, Worker\nmq = EchoMQ(imports=['mail'])\nif __name__ == '__main__': Worker(mq)"
+    (tmp_path / "shop.py").write_text(app)
+    (tmp_path / "mail.py").write_text("from shop import mq\nmq.job(name='send')(lambda: None)")
+    assert "second app" in python("-m", "shop", folder=tmp_path).stderr

@@ -8,7 +8,7 @@ from functools import WRAPPER_ASSIGNMENTS, wraps
 from inspect import signature
 from typing import TypeVar, cast
 
-from echomq.app.migration_hints import keyword_advice
+from echomq.app.migration_hints import IN_APPS, keyword_advice
 from echomq.identity.text import MAX_CHARS, printable
 
 F = TypeVar("F", bound=Callable[..., None])
@@ -48,7 +48,8 @@ def with_keyword_advice(init: F) -> F:
             init(self, *args, **kwargs)
         except TypeError:
             for keyword in kwargs:
-                if keyword not in signature(init).parameters and (advice := keyword_advice(keyword)):
+                advice = IN_APPS.get(keyword) or keyword_advice(keyword)
+                if advice and keyword not in signature(init).parameters:
                     raise _unexpected(type(self).__name__, keyword, advice) from None
             raise
 

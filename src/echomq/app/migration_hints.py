@@ -50,6 +50,7 @@ ON_HANDLES: Final = {
         for method in ("every", "cron")
     },
 }
+ON_SENT_FLOWS: Final = {"forget aforget": "loop over the flow's jobs, as in `for job in sent: job.forget()`"}
 ON_SCHEDULES: Final = {
     "enqueue": "start a schedule with .register(...), which takes the job's arguments",
     "aenqueue": "start a schedule with await .aregister(...), which takes the job's arguments",
@@ -71,21 +72,27 @@ _KEYWORDS: Final = {
     "min_backoff max_backoff": "write @mq.job(backoff=Exponential(base, cap)), with two timedeltas",
     "time_limit": (
         "write @mq.job(timeout=seconds, process=True), which kills the function; with cleanup=seconds and "
-        "timeout_error=echomq.TimeLimitExceeded, it first gets that exception"
+        "timeout_error=echomq.TimeLimitExceeded, it first gets that exception; for an async function, write only "
+        "timeout=seconds"
     ),
     "soft_time_limit job_timeout": (
         "write @mq.job(timeout=seconds, process=True, cleanup=seconds, timeout_error=echomq.TimeLimitExceeded), which "
-        "raises that exception in the function"
+        "raises that exception in the function; for an async function, write only timeout=seconds"
     ),
     "base task_cls": _NO_TASK_CLASSES,
     "ttl max_age _expires": "use expires, in seconds",
     "failure_ttl": "limit the age of a queue's dead jobs with `echomq set QUEUE --keep-dead-for`",
     "queue_name _queue_name task_routes routing_key": "write @mq.job(queue=...) or .options(queue=...)",
-    "task_id job_id _job_id": "write .options(own_id=...), and find the job with mq.find(own_id)",
+    "task_id job_id": "write .options(own_id=...), and find the job with mq.find(own_id)",
+    "_job_id": (
+        "write .options(dedup=...) to drop a send while that job is unfinished; own_id=... also lets you find the job, "
+        "but a dead job keeps its own id until you delete it"
+    ),
+    "actor_name": "write @mq.job(name=...)",
     "at_front": "write .options(priority=1)",
     "headers": "use meta, which the job reads as current_job().meta",
     "link": "use on_success, which takes a job",
-    "link_error": "use on_dead, which takes a job",
+    "link_error on_retry_exhausted": "use on_dead, which takes a job",
     "depends_on": "send the jobs together, with chain(...) or flow(...)",
     "ignore_result result_expires store_results keep_result": "use result_ttl, in seconds; 0 keeps no result",
     "acks_late": "remove it, because a job always stays on the server until it has finished",
@@ -116,7 +123,13 @@ IN_DJANGO_CALLS: Final = {
     "priority": "write .using(priority=...).enqueue(...)",
 }
 """Like `IN_CALLS`, for a Django task."""
+IN_APPS: Final = {
+    name: f"set it for each job, as in @mq.job({name}=...)"
+    for name in ("retry_on", "discard_on", "process", "cleanup", "timeout_error", "expires")
+}
+"""Advice for an option of jobs that was passed to `EchoMQ(...)`, which has no default for it."""
 IN_RETRY: Final = {
+    "delay": "write Retry(milliseconds=...) for Dramatiq's delay, or Retry(seconds=...)",
     **dict.fromkeys(("countdown", "defer"), "write Retry(seconds=...)"),
     **dict.fromkeys(("max", "max_retries", "interval"), "write @mq.job(max_attempts=..., backoff=...)"),
 }

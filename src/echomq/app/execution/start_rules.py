@@ -17,6 +17,7 @@ from echomq.app.execution.declining import Refusal
 from echomq.app.execution.host import Host
 from echomq.app.execution.job_log import LogEntry
 from echomq.app.execution.job_run import Run
+from echomq.app.execution.unknown_jobs import where_to_list_modules
 from echomq.app.jobs.lane_pauses import lane_pauses
 from echomq.app.payload.encoding import Envelope
 from echomq.identity.errors import InvalidInputError
@@ -110,7 +111,7 @@ class StartRules:
             # Don't postpone an expired job of an ordered lane, because it would keep blocking the lane.
             return expired
         why = f"unknown job {cut(envelope.job)!r}; this worker knows: {nearest(envelope.job, self._mq.names)}"
-        why += "; if its module is missing, name it in EchoMQ(imports=[...]) or with --import"
+        why += f"; if its module is missing, name it {where_to_list_modules(self._mq)}"
         if envelope.slot_ms is not None:
             command = f"echomq schedules {shlex.quote(queue)}"
             why += f"; a schedule creates it: `{command}` names it, and `{command} NAME --remove` ends it"

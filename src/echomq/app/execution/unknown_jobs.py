@@ -5,6 +5,7 @@ During a deploy, a worker that knows the job may be about to start. `declining.p
 
 from __future__ import annotations
 
+import sys
 import time
 from collections import OrderedDict
 from collections.abc import Callable
@@ -31,6 +32,8 @@ def where_to_list_modules(mq: App) -> str:
     """Return the phrase that tells a user where to name the modules that the app's workers must import."""
     if TARGETS.get(mq) == "echomq.django:mq":
         return "under `imports` in the OPTIONS of the TASKS setting"
+    if mq.imports and any(value is mq for value in getattr(sys.modules.get("__main__"), "__dict__", {}).values()):
+        return "in EchoMQ(imports=[...]), and don't run the app's own module as a script, which creates a second app"
     return "in EchoMQ(imports=[...]) or with --import"
 
 

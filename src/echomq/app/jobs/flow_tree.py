@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeAlias, TypeVar
 
+from echomq.app import migration_hints
 from echomq.app.client.client import Client
 from echomq.app.client.flow_sending import FlowSent, asend_flow, send_flow
 from echomq.app.client.job_handle import Job
@@ -188,3 +189,6 @@ def _handles(mq: Client, siblings: Sequence[Planned], nodes: Sequence[Node]) -> 
         )
         for sibling, node in zip(siblings, nodes, strict=True)
     )
+
+
+migration_hints.advise_on(FlowJobs, migration_hints.ON_SENT_FLOWS)
