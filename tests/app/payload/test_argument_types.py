@@ -90,6 +90,11 @@ class Post:
     views: int = field(default=0, init=False)
 
 
+@dataclass
+class Tree:
+    children: list[Annotated[Tree, Field(description="each evaluation makes a new, unequal annotation")]]
+
+
 class Pair(NamedTuple):
     pet: Cat | Dog
     count: int = 1
@@ -154,6 +159,7 @@ def read(annotation, plain):
         (Iterable[Cat] | None, [Cat()]),
         (Iterable[str | UUID] | None, None),
         (Post, Post(["a"])),
+        (Tree, Tree([Tree([])])),
         (JsonValue | None, {"a": [1, 1.0, None]}),
         (dict[date, Json], {DAY: {"a": ["b"]}}),
         (PlainAlias, {"a": [[[{"b": 1}]]]}),

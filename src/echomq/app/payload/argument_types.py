@@ -97,18 +97,18 @@ class ArgumentType(Adapted):
 
 def needs_argument_type(annotation: Any) -> bool:
     """Whether an annotation has a piece that only `ArgumentType` adapts. In a union, only None may be beside it."""
-    pieces = [annotation]
-    for piece in pieces:  # the list grows while it is read
-        members = _members(piece)
-        if _is_class_union(members) or _is_enum_literal(members) or _is_recursive_json(piece):
-            return True
-        if len(members) == 1 and (origin := origin_of(members[0])) is not Literal:
-            if origin is Iterable:
-                return True
-            pieces += [
-                part for part in (*get_args(members[0]), *field_types(members[0]).values()) if part not in pieces
-            ]
-    return False
+    return _has_such_piece(annotation, [])
+
+
+def _has_such_piece(annotation: Any, searched: list[Any]) -> bool:
+    members = _members(annotation)
+    if _is_class_union(members) or _is_enum_literal(members) or _is_recursive_json(annotation):
+        return True
+    if len(members) != 1 or (member := members[0]) in searched or origin_of(member) is Literal:
+        return False
+    searched.append(member)  # a class may refer to itself
+    parts = (*get_args(member), *field_types(member).values())
+    return origin_of(member) is Iterable or any(_has_such_piece(part, searched) for part in parts)
 
 
 def _members(annotation: Any) -> list[Any]:
