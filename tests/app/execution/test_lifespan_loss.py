@@ -8,8 +8,9 @@ from contextlib import suppress
 
 import pytest
 
-from echomq import Depends, Worker
+from echomq import Depends, State, Worker
 from echomq.errors import StartupError
+from support.apps import state_is
 from support.consumer_scene import until
 from support.servers import wait_until
 from support.subprocesses import starting
@@ -141,12 +142,16 @@ async def test_job_that_waits_for_a_thread_is_handed_back(mq, queue, service):
     assert await ends_of(*jobs) == [COMPLETED, UNTOUCHED]
 
 
-async def test_job_whose_dependency_was_still_being_built_is_handed_back(mq, queue, service):
+async def test_job_whose_dependency_was_still_being_built_is_handed_back_before_the_cleanup_ends(mq, queue, service):
+    @mq.on_shutdown
+    async def wait_for_the_job():
+        await state_is(job, State.PENDING)
+
     @mq.job
     async def work(slow=Depends(service.go_down, scope="worker")): ...
 
     job = await work.options(queue=f"{queue}-other").aenqueue()
-    await serve_until_loss(Worker(mq, queues=[f"{queue}-other"]))
+    await serve_until_loss(Worker(mq, queues=[f"{queue}-other"], grace=3_600))
     assert await ends_of(job) == [UNTOUCHED]
 
 

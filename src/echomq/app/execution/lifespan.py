@@ -108,8 +108,9 @@ class Lifespan:
                 built: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
                 self._build_requests.put_nowait((need, built))
                 task = self._task or self._new_task(asyncio.get_running_loop().create_future())
-                await asyncio.wait((built, task), return_when=asyncio.FIRST_COMPLETED)
-                if not built.done():
+                if not self.is_lost:
+                    await asyncio.wait((built, task), return_when=asyncio.FIRST_COMPLETED)
+                if built.cancelled() or not built.done():
                     return StartupError(f"could not build the dependency {need.name}: its task was cancelled")
                 if (error := built.result()) is not None:
                     return error
@@ -216,7 +217,10 @@ class Lifespan:
             started.set_result(None)
             while (request := await self._build_requests.get()) is not None:
                 need, built = request
-                built.set_result(None if need.factory in self.values else await self._open_late(need, stack))
+                try:
+                    built.set_result(None if need.factory in self.values else await self._open_late(need, stack))
+                finally:
+                    built.cancel()  # if the build was cancelled, `provide` must not wait for cleanups that may hang
 
     @asynccontextmanager
     async def _noticing_loss(self, started: asyncio.Future[None]) -> AsyncGenerator[None]:
