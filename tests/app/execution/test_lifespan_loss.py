@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pytest
 
-from echomq import Depends, State, Worker
+from echomq import Depends, EchoMQ, State, Worker, chain, current_job, previous
 from echomq.errors import StartupError
 from support.apps import state_is
 from support.consumer_scene import until
@@ -227,6 +227,33 @@ async def test_lifespan_that_swallows_the_error_of_its_task_group_is_named(mq):
 
     mq.job(name="work")(lambda: None)
     await serve_until_loss(Worker(mq), "quiet cancelled")
+
+
+@pytest.mark.slow
+async def test_ordered_lane_flow_and_steps_continue_on_a_cluster_after_a_loss(cluster, queue):
+    service, charged = Service(), []
+    async with EchoMQ(cluster.url, default_queue=queue, max_attempts=1) as mq:
+        mq.lifespan(service.client)
+        total = mq.job(name="total", queue=f"{queue}-other")(lambda number: number + 10)
+
+        async def charge(number):
+            charged.append(number)
+            if number == 1:
+                await service.go_down()
+
+        @mq.job(lane="orders", lane_ordered=True)
+        async def order(number: int) -> int:
+            await current_job().astep("charge", charge, number)
+            await current_job().astep("ship", asyncio.sleep, 0)
+            return number
+
+        flows = [await chain(order.s(number), total.s(previous())).aenqueue() for number in range(4)]
+        await serve_until_loss(Worker(mq))
+        assert charged == [0, 1]
+        service.is_down.clear()
+        await Worker(mq, burst=True).serve()
+        assert charged == [0, 1, 2, 3]
+        assert [await sent.job.result(0) for sent in flows] == [10, 11, 12, 13]
 
 
 async def test_drain_raises_after_a_loss(mq, server, service):
