@@ -117,3 +117,17 @@ def test_command_that_finds_no_server_names_the_app_of_a_django_project(
     monkeypatch.setenv("ECHOMQ_HOME", str(tmp_path / ".echomq"))
     result = run_cli("queues")
     assert (result.code, "in a Django project, --app echomq.django:mq" in result.err) == (1, True), result.err
+
+
+def test_job_shows_the_max_attempts_of_the_send_or_else_of_the_app(run_cli, mq, server):
+    charge = mq.jobs["shop.charge"]
+    plain, limited = charge.enqueue(), charge.options(max_attempts=4).enqueue()
+
+    def shown(job, *where):
+        lines = [" ".join(line.split()) for line in run_cli("job", job.id, *where).out.splitlines()]
+        in_json = run_cli("job", job.id, *where, "--json").json["max_attempts"]
+        return [line.replace(":", "") for line in lines if line.startswith(("attempts", "max attempts"))], in_json
+
+    assert shown(plain, "--app", APP) == (["attempts 0", "max attempts 13"], 13)
+    assert shown(plain, "--url", server.url) == (["attempts 0"], None)
+    assert shown(limited, "--app", APP) == shown(limited, "--url", server.url) == (["attempts 0", "max attempts 4"], 4)

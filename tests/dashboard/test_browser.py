@@ -58,7 +58,7 @@ async def test_every_page_is_accessible_and_fits_a_phone(lively):
         await page.set_viewport_size(wide)
 
         await page.goto("failures")
-        await page.get_by_role("button", name="Delete: 17").press("Enter")
+        await page.get_by_role("button", name="Delete 17 dead").press("Enter")
         await expect(page.get_by_role("link", name="Keep them")).to_be_focused()
         wrong += await check_looks(page)
 
@@ -107,7 +107,7 @@ async def test_actions_work_by_keyboard_and_without_javascript(lively):
         await page.goto("schedules")
         await press("Run now: stock", "Run it now", says="Sent 1 job")
         await page.goto("failures")
-        await press("Run again: 17", "Run 17 jobs again", says="17 jobs will run again")
+        await press("Retry 17 dead", "Run 17 jobs again", says="17 jobs will run again")
         mail = await mq.queue("mail").ainfo()
         assert (mail.dead, mail.pending >= 18) == (0, True)
 

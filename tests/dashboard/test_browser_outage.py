@@ -65,10 +65,10 @@ async def test_run_now_button_for_a_group_of_retrying_jobs_requires_write_access
                 await says(f"Jobs are failing in {NASTY}.")
                 await page.get_by_role("link", name="See why").click()
                 await says(f"OSError: {NASTY}")
-                assert await page.get_by_role("button", name="Run now").count() == 0
+                assert await page.get_by_role("button", name="retrying now").count() == 0
                 access[0] = "write"
                 await page.reload()
-                await page.get_by_role("button", name=f"Run now: 10 retrying jobs of {NASTY}").click()
+                await page.get_by_role("button", name=f"Run 10 retrying now: {NASTY}").click()
                 await says(f"OSError: {NASTY}")
                 await page.get_by_role("button", name="Run 10 jobs now").click()
                 await says("Made 10 jobs due now")

@@ -77,7 +77,7 @@ def test_deleting_a_failure_group_spares_similar_groups(mq: EchoMQ) -> None:
     dead(mq, "Error 5\nhere")
     dead(mq, "Error 50\nthere")
     others = {dead(mq, "Error 5 again"), dead(mq, "error 5"), dead(mq, "Error 5", "other")}
-    show(mq, "failures").press("Delete").press("Delete 2 jobs")
+    show(mq, "failures").press("Delete 2 dead").press("Delete 2 jobs")
     assert left(mq, "dead") == others
 
 
@@ -234,7 +234,7 @@ def test_changed_copy_keeps_its_lane_limit_and_rate(
         if knows and not own:
             assert "names its lane" in question.press("Run the copy", call=['{"kwargs": {"text": ""}}']).text
         question.press("Run the copy", call=['{"kwargs": {"text": "zeta"}}'])
-    show(mq, "failures").press("Delete").press("Delete 1 job")
+    show(mq, "failures").press("Delete 1 dead").press("Delete 1 job")
     assert [(each.name, each.depth, each.limit, each.rate) for each in mq.inspect.lanes()] == [(lane, 1, 2, "10/1s")]
 
 
@@ -379,7 +379,7 @@ def test_all_job_texts_are_html_escaped_on_every_page(server: Server) -> None:
         mq.run(workers.beat(odd, odd, json.dumps({"host": long, "version": wild, "queues": [long], "jobs": []})))
         typed = urlencode(dict.fromkeys(("queue", "name", "lane", "text", "error", "parent"), odd))
         paths = [*PAGES.keys() - {"job", "server", "schedule-info"}, f"jobs?{typed}", f"schedule-info?{typed}"]
-        lists = [*(show(mq, path) for path in paths), show(mq, "failures").press("Delete")]
+        lists = [*(show(mq, path) for path in paths), show(mq, "failures").press("Delete 1 dead")]
         singles = [show(mq, f"job?id={each}") for each in ids]
         for page in lists + singles:
             assert page.status == 200

@@ -9,14 +9,14 @@ from typing import Any, Final
 from echomq.app.client.send_options import BY_KEYWORD, Option, Place
 from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.flow_picture import FlowPart
-from echomq.app.inspect.jobs import JobInfo
+from echomq.app.inspect.jobs import JobInfo, max_attempts_of
 from echomq.app.inspect.overview import envelope_of
 from echomq.app.inspect.timeline import RECORDED, SpanInfo
 from echomq.app.inspect.timeline_axis import Axis
 from echomq.app.inspect.values import as_json as inspected_json
 from echomq.app.inspect.waiting.row_words import position_words
 from echomq.app.payload.encoding import Envelope
-from echomq.cli import output
+from echomq.cli import chosen_app, output
 from echomq.cli.job_rows import as_json, payload_json, payload_text, relative_time
 from echomq.identity.text import counted, cut, printable
 from echomq.identity.times import as_ms, format_duration, local_and_utc, utc_text
@@ -109,7 +109,7 @@ def _envelope_fields(envelope: Envelope | str | None, job: JobView) -> list[tupl
     fields += [
         (option.keyword.replace("_", " "), _option_text(option, value, job))
         for option in _SHOWN_OPTIONS
-        if option.name not in _PLAIN_FIELDS and (value := getattr(envelope, option.name)) is not None
+        if option.name not in (*_PLAIN_FIELDS, "max_attempts") and (value := getattr(envelope, option.name)) is not None
     ]
     if envelope.lane_ordered:
         fields.append(("lane ordered", "yes"))
@@ -165,6 +165,8 @@ def show_details(
     if row:
         stored = {"runs": "attempts", "failures": "failures", "stalled": "stalled"}
         fields.append(("attempts", str(job.attempt)))
+        if max_attempts := max_attempts_of(details, chosen_app.functions()):
+            fields.append(("max attempts", f"{max_attempts:,}"))
         fields += [(label, row[name].text if name in row else "0") for label, name in stored.items()]
     if details.lock_ms is not None:
         fields.append(
@@ -311,6 +313,7 @@ def details_json(
         **as_json(job, info, payload=payload),
         "now_ms": job.now_ms,
         "position": details.position,
+        "max_attempts": max_attempts_of(details, chosen_app.functions()),
         "lock_ms": details.lock_ms,
         "held_by": info.worker if job.state is State.ACTIVE else None,
         "result_kept_ms": details.result_ms,

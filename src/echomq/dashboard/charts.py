@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from itertools import compress
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from echomq.dashboard.markup import Html, html, join
-from echomq.identity.text import cut
+from echomq.identity.text import counted, cut
 from echomq.identity.times import format_duration
+
+_WAIT_STYLES: Final = ("curve hot", "curve blue", "curve", "curve blue dashed", "curve dotted")
+"""The CSS classes of the lines in the chart of waiting times, starting with the longest wait."""
 
 
 class Bar(NamedTuple):
@@ -73,10 +76,18 @@ def spark(rates: Sequence[float], failed: Sequence[float]) -> Html:
 
 
 def waits(by_queue: Mapping[str, Sequence[float]]) -> Html:
-    """Draw the last hour's waiting times (in ms) by queue, and label the queue with the longest wait."""
-    *others, worst = sorted(by_queue, key=lambda queue: max(by_queue[queue]))
-    peak = max(by_queue[worst])
+    """Draw the last hour's waiting times (in ms) of the queues with the longest waits, with a legend."""
+    queues = sorted(by_queue, key=lambda queue: -max(by_queue[queue]))
+    # Order the other lines by name, so that they don't swap their styles at every refresh.
+    styles = dict(zip([queues[0], *sorted(queues[1 : len(_WAIT_STYLES)])], _WAIT_STYLES, strict=False))
+    peak = max(by_queue[queues[0]])
     top = _round_time(max(peak, 10))
+    legend = [
+        html('<li><svg aria-hidden="true"><path class="{}" d="M0 4h24"/></svg>{}</li>', style, cut(queue, 40))
+        for queue, style in styles.items()
+    ]
+    if omitted := len(queues) - len(styles):
+        legend.append(html("<li>{} not shown</li>", counted(omitted, "more queue")))
     return html(
         '<svg height="140" role="img" aria-label="The longest wait was {peak}, in {worst}">'
         '<line class="zero" x2="100%" y1="120" y2="120"/><line class="grid" x2="100%" y1="68" y2="68"/>'
@@ -84,13 +95,13 @@ def waits(by_queue: Mapping[str, Sequence[float]]) -> Html:
         '<svg x="10%" y="16" width="90%" height="104" viewBox="0 0 100 100" preserveAspectRatio="none">{lines}</svg>'
         '<text class="strong" x="100%" y="12" text-anchor="end">{worst}: up to {peak}</text>'
         '<text x="10%" y="136">1h ago</text><text x="55%" y="136" text-anchor="middle">30m ago</text>'
-        '<text x="100%" y="136" text-anchor="end">now</text></svg>',
+        '<text x="100%" y="136" text-anchor="end">now</text></svg><ul class="legend lines typed">{legend}</ul>',
         peak=format_duration(round(peak)),
-        worst=cut(worst, 20),
+        worst=cut(queues[0], 20),
         half=format_duration(top // 2),
         top=format_duration(top),
-        lines=join(_line(by_queue[queue], top, "curve") for queue in others[-4:])
-        + _line(by_queue[worst], top, "curve hot"),
+        lines=join(_line(by_queue[queue], top, style) for queue, style in reversed(styles.items())),
+        legend=join(legend),
     )
 
 

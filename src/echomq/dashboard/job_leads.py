@@ -61,7 +61,7 @@ def waits(visit: Visit, retrying: str) -> Html:
     groups, unfinished = found
     parts = [_kind(visit, kind, names) for kind, names in reading.by_kind(groups).items()]
     if retrying != "0":
-        url = visit.here(state="failing", waits_for="", after="")
+        url = visit.here(state="retrying", waits_for="", after="")
         parts.insert(0, html('<a class="bad" href="{}">Retrying <b>{}</b></a>', url, retrying))
     if unfinished:
         parts.append(html('<span class="soft">Only {:,} jobs per queue were counted.</span>', shared_reads.SCAN))

@@ -136,8 +136,8 @@ def table(caption: str, columns: Mapping[str, str], rows: Mapping[T, Sequence[ob
         html(
             '<th scope="col" class="{}"><span class="{}">{}</span></th>',
             kind,
-            "out" * (name in ("Actions", "Select")),
-            name,
+            "out" * (kind == "acts" or name == "Select"),
+            join(name.splitlines(), " <br>"),
         )
         for name, kind in columns.items()
     )

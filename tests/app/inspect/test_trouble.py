@@ -123,7 +123,7 @@ def test_retrying_count_over_the_tracking_limit_is_shown_as_200_plus(mq):
         dead(mq, "OSError: down")
     for path in ("", "failures"):
         assert set(re.findall(r">(\d+\+)[< ]", show(mq, path).source)) == {"200+"}
-    assert "Made 205 jobs due now" in show(mq, "failures").press("Run now").press("Run 205 jobs now").text
+    assert "Made 205 jobs due now" in show(mq, "failures").press("Run 200+ retrying now").press("Run 205 jobs now").text
 
 
 @pytest.mark.slow
@@ -139,7 +139,7 @@ def test_run_now_promotes_only_the_retrying_jobs_of_one_failure_group(mq):
     retrying(mq, 3)
     retrying(mq, 1, "KeyError: to")
     dead(mq, "OSError: down")
-    show(mq, "failures?since=1h").press("Run now").press("Run 3 jobs now")
+    show(mq, "failures?since=1h").press("Run 3 retrying now").press("Run 3 jobs now")
     due = [job.error for job in mq.inspect.jobs(state="scheduled") if "not due" in (job.why or "")]
     assert (due, info(mq).dead) == (["KeyError: to"], 1)
 

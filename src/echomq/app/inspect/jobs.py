@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
@@ -221,6 +221,15 @@ def info_of_details(
         info = replace(info, cause=f"failed in step {failed[-1].step}: {info.cause}")
     steps = tuple(StepInfo(entry.name, entry.kind, instant(entry.at_ms)) for entry in entries)
     return replace(info, failed_attempts=failed, steps=steps, timeline=timeline(seen, entries)).internal_attach(why)
+
+
+def max_attempts_of(seen: JobDetails, functions: Mapping[str, Any]) -> int | None:
+    """Return the `max_attempts` that a job was sent with, or else its function's. Return None if neither is known."""
+    envelope = seen.payload and envelope_of(seen.payload.value)
+    if not isinstance(envelope, Envelope) or envelope.forward is not None:
+        return None
+    function = functions.get(envelope.job)
+    return envelope.max_attempts or (None if function is None else function.defaults.max_attempts)
 
 
 def info_of_row(job: JobView) -> JobInfo:

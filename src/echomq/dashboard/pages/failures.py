@@ -5,12 +5,12 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from echomq.app.inspect.failures import FailureInfo, key_of
 from echomq.app.inspect.queues import QueueInfo
 from echomq.app.inspect.searching.time_range import LAST_HOUR
-from echomq.app.inspect.trouble import count_text
+from echomq.app.inspect.trouble import MANY, count_text
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.job_filter import chosen_times, time_fields
 from echomq.dashboard.markup import Html, html
@@ -19,6 +19,7 @@ from echomq.dashboard.page_parts import empty, link, number, short, table
 from echomq.identity.text import counted
 from echomq.protocol.views import blocked_schedules, failing_jobs
 
+_RUN_COLUMNS: Final = {"Run the retrying jobs": "acts", "Retry the dead jobs": "acts"}
 _COLUMNS: Final = {
     "Job and error": "name",
     "Dead": "n",
@@ -26,7 +27,8 @@ _COLUMNS: Final = {
     "First failure": "n w",
     "Last failure": "n m",
     "Example": "w fit",
-    "Actions": "acts",
+    **_RUN_COLUMNS,
+    "Delete the dead jobs": "acts",
 }
 
 
@@ -41,8 +43,8 @@ class _Counts:
         self._has_more_dead = {queue.name for queue in queues if queue.dead > read}
         self._has_more_retrying = {queue.name for queue in queues if queue.failing_at_least}
 
-    def has_more_dead(self, group: FailureInfo) -> bool:
-        return group.at_least and group.queue in self._has_more_dead
+    def dead(self, group: FailureInfo) -> str:
+        return count_text(group.dead, at_least=group.at_least and group.queue in self._has_more_dead)
 
     def retrying(self, *groups: FailureInfo) -> str:
         found = Counter[str]()
@@ -70,20 +72,15 @@ def page(visit: Visit) -> Page:
     elif only_newest:
         everything = link(visit.url("jobs", state="dead", queue=visit.queue, **chosen), "Search all dead jobs")
         if any(queue.failing_at_least for queue in shared_reads.queues(visit)):
-            url = visit.url("jobs", state="failing", queue=visit.queue, **chosen | {"since": ""})
+            url = visit.url("jobs", state="retrying", queue=visit.queue, **chosen | {"since": ""})
             everything += html(" · {}", link(url, "Search all retrying jobs"))
         partly = html(" This covers only the newest {:,} failed jobs per queue. {}", only_newest, everything)
     if not groups:
         nothing = html('<p class="empty">{}</p>', partly or "No failed jobs were found.")
         return Page("Failures", form + nothing, growing=growing)
     counts = _Counts(visit, only_newest)
-    lead = html(
-        '<p class="lead">{} and {} retrying, in {} by name and error.{}</p>',
-        counted(sum(group.dead for group in groups), "dead job"),
-        counts.retrying(*groups),
-        counted(len(groups), "group"),
-        partly,
-    )
+    is_complete = not (only_newest or chosen["error"] or chosen["since"] or chosen["until"])
+    lead = html('<p class="lead">{}{}</p>', _summary(visit, groups, counts, is_complete=is_complete), partly)
     shown, pager = page_parts.paged(visit, groups)
     rows = {
         (group.queue, *key_of(group)): [
@@ -91,11 +88,45 @@ def page(visit: Visit) -> Page:
             page_parts.relative(visit, group.first_failure),
             page_parts.relative(visit, group.last_failure),
             link(visit.url("job", queue=group.queue, id=group.example), html("<code>{}</code>", group.example)),
-            _run_buttons(visit, group, chosen) + _button(visit, "Delete", "remove", group, chosen),
+            *_run_buttons(visit, group, chosen, counts),
+            _dead_button(visit, "remove", group, chosen, counts),
         ]
         for group in shown
     }
-    return Page("Failures", lead + form + table("Failures", _COLUMNS, rows, "stack") + pager, growing=growing)
+    return Page("Failures", lead + form + table("Failures", _COLUMNS, rows, "stack failures") + pager, growing=growing)
+
+
+def _summary(visit: Visit, groups: Sequence[FailureInfo], counts: _Counts, *, is_complete: bool) -> str:
+    """Say how many jobs have failed. Unless the list `is_complete`, also say how many of them the groups contain.
+
+    The totals come from the same reading as the menu's badge. The groups are read at another moment.
+    """
+    queues = shared_reads.queues(visit)
+    text = f"{counted(sum(queue.dead for queue in queues), 'dead job')} and {_total(queues, with_dead=False)} retrying"
+    if (total := badge_count(queues)).with_dead:
+        text = f"{total.text} in all: {text}"
+    if not is_complete:
+        dead = counted(sum(group.dead for group in groups), "dead job")
+        text += f". This list has {dead} and {counts.retrying(*groups)} retrying"
+    return f"{text}, in {counted(len(groups), 'group')} by name and error."
+
+
+class BadgeCount(NamedTuple):
+    """The number beside Failures in the menu, and whether it counts the dead jobs as well as the retrying ones."""
+
+    text: str
+    with_dead: bool
+
+
+def badge_count(queues: Sequence[QueueInfo]) -> BadgeCount:
+    """Count the failed jobs. While many are retrying, omit the dead jobs, whose number could hide the outage."""
+    with_dead = all(queue.failing < MANY for queue in queues)
+    return BadgeCount(_total(queues, with_dead=with_dead), with_dead)
+
+
+def _total(queues: Sequence[QueueInfo], *, with_dead: bool) -> str:
+    count = sum(queue.failing + (queue.dead if with_dead else 0) for queue in queues)
+    return count_text(count, at_least=any(queue.failing_at_least for queue in queues))
 
 
 def brief(visit: Visit, most: int) -> Html:
@@ -103,14 +134,17 @@ def brief(visit: Visit, most: int) -> Html:
     chosen, (groups, only_newest, growing) = {"since": "1h"}, shared_reads.failed(visit, LAST_HOUR)
     counts = _Counts(visit, only_newest)
     rows = {
-        (group.queue, *key_of(group)): [*_cells(visit, group, chosen, counts), _run_buttons(visit, group, chosen)]
+        (group.queue, *key_of(group)): [
+            *_cells(visit, group, chosen, counts),
+            *_run_buttons(visit, group, chosen, counts),
+        ]
         for group in groups[:most]
     }
-    columns = {"Job and error": "name", "Dead": "n", "Retrying": "n m", "Actions": "acts"}
+    columns = {"Job and error": "name", "Dead": "n", "Retrying": "n m", **_RUN_COLUMNS}
     if not rows:
         among = f" among the newest {only_newest:,} dead jobs of each queue" if only_newest else ""
         return empty("Still reading from the server." if growing else f"Nothing has failed in the last hour{among}.")
-    return table("Failures", columns, rows, "stack")
+    return table("Failures", columns, rows, "stack failures")
 
 
 def trouble_note(visit: Visit, queue: QueueInfo) -> Html:
@@ -143,7 +177,7 @@ def blocked_notes(visit: Visit, queues: Sequence[QueueInfo], most: int = 3) -> l
 def retrying_in(visit: Visit, queue: QueueInfo) -> Html:
     """Return how many of a queue's jobs are retrying, as a link to them."""
     count = count_text(queue.failing, at_least=queue.failing_at_least)
-    return _red(count, visit.url("jobs", state="failing", queue=queue.name))
+    return _red(count, visit.url("jobs", state="retrying", queue=queue.name))
 
 
 def _red(count: str, url: str) -> Html:
@@ -156,7 +190,7 @@ def _filter(group: FailureInfo, chosen: dict[str, str]) -> dict[str, object]:
 
 def _retrying_filter(group: FailureInfo, chosen: dict[str, str]) -> dict[str, object]:
     """Return the URL filter for a group's retrying jobs. It omits `since`, as retrying jobs of any age are counted."""
-    return {"state": "failing", **_filter(group, chosen | {"since": ""})}
+    return {"state": "retrying", **_filter(group, chosen | {"since": ""})}
 
 
 def _cells(visit: Visit, group: FailureInfo, chosen: dict[str, str], counts: _Counts) -> list[Html]:
@@ -168,25 +202,23 @@ def _cells(visit: Visit, group: FailureInfo, chosen: dict[str, str], counts: _Co
     return [
         html('{} <span class="soft">in {}</span>{}', name, queue, page_parts.below(group.error)),
         html(
-            '{}{}<span class="unit"> dead{}</span>',
-            number(group.dead),
-            "+" if group.dead and counts.has_more_dead(group) else None,
+            '{}<span class="unit"> dead{}</span>',
+            counts.dead(group) if group.dead else number(0),
             html(', <span class="bad">{} retrying</span>', count) if group.retrying else None,
         ),
         _red(count, failing),
     ]
 
 
-def _run_buttons(visit: Visit, group: FailureInfo, chosen: dict[str, str]) -> Html:
-    subject = f"{'at least ' if group.at_least else ''}{counted(group.retrying, 'retrying job')} of {short(group.name)}"
-    now = page_parts.button(visit, "Run now", subject, "ask", "promote", **_retrying_filter(group, chosen))
-    return (now if group.retrying else Html()) + _button(visit, "Run again", "retry", group, chosen)
+def _run_buttons(visit: Visit, group: FailureInfo, chosen: dict[str, str], counts: _Counts) -> list[Html]:
+    """Return the cells with the buttons that run a group's retrying jobs and its dead jobs."""
+    text = f"Run {counts.retrying(group)} retrying now"
+    now = page_parts.button(visit, text, group.name, "ask", "promote", **_retrying_filter(group, chosen))
+    return [now if group.retrying else Html(), _dead_button(visit, "retry", group, chosen, counts)]
 
 
-def _button(visit: Visit, text: str, do: str, group: FailureInfo, chosen: dict[str, str]) -> Html:
-    subject = f"{'at least ' if group.at_least else ''}{counted(group.dead, 'dead job')} of {short(group.name)}"
-    return (
-        page_parts.button(visit, text, subject, "ask", do, state="dead", **_filter(group, chosen))
-        if group.dead
-        else Html()
-    )
+def _dead_button(visit: Visit, do: str, group: FailureInfo, chosen: dict[str, str], counts: _Counts) -> Html:
+    if not group.dead:
+        return Html()
+    text = f"{'Retry' if do == 'retry' else 'Delete'} {counts.dead(group)} dead"
+    return page_parts.button(visit, text, group.name, "ask", do, state="dead", **_filter(group, chosen))

@@ -7,7 +7,7 @@ from typing import Final
 
 from echomq.app.inspect.changes import send_again
 from echomq.app.inspect.flow_picture import flow_picture, may_be_in_a_flow
-from echomq.app.inspect.jobs import JobInfo, info_of_details
+from echomq.app.inspect.jobs import JobInfo, info_of_details, max_attempts_of
 from echomq.app.inspect.queue_names import Scope
 from echomq.app.inspect.searching import own_ids
 from echomq.app.inspect.waiting.row_words import position_words, state_word
@@ -45,7 +45,8 @@ def page(visit: Visit) -> Page:
         )
         return Page(job.id, gone, place="jobs", status=404)
     flow = visit.read(("flow", *place), lambda: flow_picture(*place, scope)) if may_be_in_a_flow(seen) else []
-    payload = seen.payload
+    payload, max_attempts = seen.payload, max_attempts_of(seen, visit.mq.names)
+    attempts = f"{job.attempt or 0:,} of {max_attempts:,}" if max_attempts else str(job.attempt or "")
     log = "\n".join(cut_to(line, MAX_LOG_LINE) for line in seen.logs)
     sections = {
         "Timeline": timeline_drawing.drawing(visit, job.timeline, entries) if job.timeline else Html(),
@@ -60,11 +61,11 @@ def page(visit: Visit) -> Page:
         '<div class="head"><p class="typed">{} {}</p><div class="acts">{}</div></div>'
         '<div class="job typed">{}<div>{}</div><div>{}</div></div>',
         dot("retrying bad", "retrying") if state_word(job) == "retrying" else dot(job.state.value),
-        _verdict(visit, job),
+        _verdict(visit, job, attempts),
         join(_buttons(visit, job, seen)),
         section("Flow", flow_drawing.drawing(visit, flow, job.id)) if flow else None,
         join(section(title, content) for title, content in sections.items() if content),
-        section("Job", _facts(visit, job, seen.position)),
+        section("Job", _facts(visit, job, seen.position, attempts)),
     )
     return Page(page_parts.short(job.name or job.id), body, place="jobs", live=len(body.text) < 2 * LONG)
 
@@ -91,7 +92,7 @@ def _read(queue: str, job_id: str, scope: Scope) -> Plan[tuple[JobInfo, JobDetai
     return (yield from info_of_details(seen, scope, entries)), seen, entries, items
 
 
-def _verdict(visit: Visit, job: JobInfo) -> Html:
+def _verdict(visit: Visit, job: JobInfo, attempts: str) -> Html:
     if job.state is State.DEAD:
         tried = f" after {counted(job.attempt, 'attempt')}" if job.attempt else ""
         when = page_parts.relative(visit, job.finished)
@@ -102,7 +103,7 @@ def _verdict(visit: Visit, job: JobInfo) -> Html:
             visit, job.queue, page_parts.sentence(cut(why, 600)), explanation.blocking_jobs
         )
         waits = html('<span class="soft">·</span> {}', reasons)
-        failed = html('<br><span class="bad">Attempt {}: {}</span>', job.attempt, _cause(visit, job))
+        failed = html('<br><span class="bad">Attempt {}: {}</span>', attempts, _cause(visit, job))
         return waits + failed if state_word(job) == "retrying" else waits
     when = page_parts.relative(visit, job.finished or job.started)
     if job.state is State.COMPLETED and job.finished and job.started:
@@ -179,7 +180,7 @@ def _box(text: str) -> Html:
     return _box(cut(text, 500)) + _collapsed(f"All {len(text):,} characters", text)
 
 
-def _facts(visit: Visit, job: JobInfo, position: int | None) -> Html:
+def _facts(visit: Visit, job: JobInfo, position: int | None, attempts: str) -> Html:
     facts: dict[str, object] = {
         "Id": html("<code>{}</code>", job.id),
         "Own id": job.own_id and html("<code>{}</code>", job.own_id),
@@ -195,7 +196,7 @@ def _facts(visit: Visit, job: JobInfo, position: int | None) -> Html:
         "Finished": moment(job.finished),
         "Worker": job.worker,
         "Progress": cut(job.progress, 600) if isinstance(job.progress, str) else page_parts.progress(job),
-        "Attempts": job.attempt,
+        "Attempts": attempts,
         "Runs": job.attempts != job.attempt and job.attempts,
         "Backoff": job.name in visit.mq.jobs and link(visit.url("backoff", job=job.name), "Show the curve"),
     }

@@ -25,7 +25,7 @@ _COUNTED: Final = {
     "pending": "Pending",
     "active": "Active",
     "scheduled": "Scheduled",
-    "failing": "Retrying",
+    "retrying": "Retrying",
     "dead": "Dead",
     "awaiting_children": "Awaiting children",
     "completed": "Completed",
@@ -42,7 +42,7 @@ _ACTIONS: Final = {
     "dead": ("retry", "remove"),
     "active": ("cancel",),
     "scheduled": ("promote", "cancel", "remove"),
-    "failing": ("promote", "cancel", "remove"),
+    "retrying": ("promote", "cancel", "remove"),
     "completed": ("resend",),
 }
 _COLUMNS: Final = {
@@ -71,7 +71,7 @@ def page(visit: Visit) -> Page:
         keep=("state", "failure", "error", "parent"),
     )
     body += join(_filter_notes(visit, query, counts["completed"])) + job_leads.by_id(visit, query.text)
-    body += job_leads.waits(visit, texts["failing"]) if visit.param("state") == "scheduled" else Html()
+    body += job_leads.waits(visit, texts["retrying"]) if visit.param("state") == "scheduled" else Html()
     body += _search_progress(visit, query, found, counts) if found.searching else Html()
     needed = {"Select": visit.request.may_write, "Lane": any(row.job.lane for row in found.rows)}
     shown = [needed.get(name, True) for name in _COLUMNS]
@@ -136,17 +136,23 @@ def _empty_message(query: JobFilter, found: Listing, completed: int) -> Html:
 
 def _counts(visit: Visit) -> dict[str, int]:
     queues = shared_reads.queues(visit)
-    fields = {state: "completed_kept" if state == "completed" else state for state in _COUNTED}
+    fields = {state: state for state in _COUNTED} | {"retrying": "failing", "completed": "completed_kept"}
     return {state: sum(getattr(queue, name) for queue in queues) for state, name in fields.items()}
 
 
 def _count_texts(visit: Visit, counts: dict[str, int]) -> dict[str, str]:
     """Format the counts, and mark those that are a lower bound or an estimate."""
     queues, texts = shared_reads.queues(visit), {state: f"{count:,}" for state, count in counts.items()}
-    texts["failing"] = count_text(counts["failing"], at_least=any(queue.failing_at_least for queue in queues))
+    texts["retrying"] = count_text(counts["retrying"], at_least=any(queue.failing_at_least for queue in queues))
     if any(queue.lanes_estimated for queue in queues):
         texts["pending"] = f"about {texts['pending']}"
     return texts
+
+
+def _chosen_state(visit: Visit) -> str:
+    """Return the state in the address. Older addresses have `failing` for the retrying jobs."""
+    state = visit.param("state")
+    return "retrying" if state == "failing" else state
 
 
 def _tabs(visit: Visit, counts: dict[str, str]) -> Html:
@@ -154,7 +160,7 @@ def _tabs(visit: Visit, counts: dict[str, str]) -> Html:
     names |= {state: html("{} <small>{}</small>", name, counts[state]) for state, name in _COUNTED.items()}
     return page_parts.tabs(
         "States",
-        ((visit.here(state=state, after=""), name, state == visit.param("state")) for state, name in names.items()),
+        ((visit.here(state=state, after=""), name, state == _chosen_state(visit)) for state, name in names.items()),
     )
 
 
@@ -199,7 +205,7 @@ def _row(visit: Visit, row: Row) -> list[object]:
 
 def _action_bar(visit: Visit, found: Listing) -> Html:
     def buttons(scope: Html, **params: object) -> Html:
-        state = visit.param("state", "scheduled" if visit.param("waits_for") else "")
+        state = _chosen_state(visit) or ("scheduled" if visit.param("waits_for") else "")
         offered = _ACTIONS.get(state, ("cancel", "remove")) if visit.request.may_write else ()
         return join(
             html(

@@ -25,7 +25,7 @@ _COLUMNS: Final = {
     "Queue": "name",
     "Pending": "n",
     "Active": "n m",
-    "Scheduled": "n m",
+    "Scheduled,\nincl. retrying": "n m",
     "Retrying": "n",
     "Dead": "n",
     "Oldest": "n m",

@@ -64,7 +64,7 @@ def _counts(visit: Visit, queue: QueueInfo) -> Html:
         "Pending": html("about " if queue.lanes_estimated else "") + count(queue.pending, state="pending"),
         "Oldest": page_parts.oldest(queue) or html('<span class="soft">none</span>'),
         "Active": count(queue.active, state="active"),
-        "Scheduled": count(queue.scheduled, state="scheduled"),
+        "Scheduled, incl. retrying": count(queue.scheduled, state="scheduled"),
         "Retrying": failures.retrying_in(visit, queue),
         "Awaiting children": queue.awaiting_children and count(queue.awaiting_children, state="awaiting_children"),
         "Dead": count(queue.dead, "failures"),
