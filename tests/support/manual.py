@@ -29,6 +29,15 @@ def files_of(page: Path) -> dict[str, str]:
     return files
 
 
+def snippet(page: str, containing: str) -> str:
+    """Return the page's only Python program or fragment that contains this text."""
+    blocks = re.findall(
+        r"^```(?:py|python)\n(.*?)^```$", (DOCS / page).read_text(encoding="utf-8"), re.DOTALL | re.MULTILINE
+    )
+    (found,) = (block for block in blocks if containing in block)
+    return found
+
+
 def _save(block: str, files: dict[str, str]) -> None:
     if named := _FILE_LINE.match(block):
         files[named[1]] = f"{files[named[1]]}\n\n{block}" if named[2] else block
