@@ -116,7 +116,7 @@ def test_log_payloads_flag_logs_job_arguments(run: Run, argv: tuple[str, ...]) -
 def test_log_level_error_logs_only_the_failed_job(run: Run) -> None:
     done = run("--log-level", "error", "--log-format", "json")
     lines = [json.loads(line) for line in done.stderr.splitlines()]
-    assert {line["job_name"] for line in lines if "job_name" in line} == {"bad"}
+    assert {line["job_name"] for line in lines if "outcome" in line} == {"bad"}
 
 
 @pytest.mark.slow

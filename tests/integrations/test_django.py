@@ -229,10 +229,11 @@ def test_worker_says_to_list_the_module_of_an_unknown_task_in_the_backend_option
 
 
 @pytest.mark.slow
-def test_debug_setting_does_not_duplicate_log_lines(mq: EchoMQ) -> None:
-    mq.remote("shop.tasks.warns").enqueue()
+def test_lines_of_a_task_name_it_and_are_not_duplicated_by_the_debug_setting(mq: EchoMQ) -> None:
+    job = mq.remote("shop.tasks.warns").enqueue()
     done = manage("echomq_worker", "--burst", DEBUG="1")
     assert [done.stderr.count(f"a warning of {who}") for who in ("django.request", "shop")] == [1, 1], done.stderr
+    assert f"a warning of shop [{job.id} shop.tasks.warns]" in done.stderr
 
 
 @pytest.mark.slow

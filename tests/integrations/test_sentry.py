@@ -300,3 +300,28 @@ Worker(mq, burst=True).run()
 def test_scope_data_set_by_a_batch_function_does_not_leak_to_other_jobs(start_server) -> None:
     done = python("-c", BATCHES, ECHOMQ_URL=start_server().url)
     assert done.stdout.splitlines() == ["other None"] * 2, done.stderr
+
+
+WITH_LOG_FILTER = """
+import logging, sentry_sdk
+from sentry_sdk.integrations.logging import LoggingIntegration
+from echomq import EchoMQ, JobLogFilter
+from echomq.sentry import Sentry
+
+EchoMQ(middleware=[Sentry()])
+sentry_sdk.init(
+    before_send=lambda event, hint: print(hint["log_record"].msg),
+    auto_enabling_integrations=False,
+    integrations=[LoggingIntegration(event_level=logging.ERROR)],
+)
+logging.basicConfig()
+logging.root.handlers[0].addFilter(JobLogFilter())
+logging.getLogger("echomq.worker").error("about the server")
+logging.getLogger("echomq.worker").error("about a job", extra={"job_id": "JOB"})
+"""
+
+
+@pytest.mark.slow
+def test_job_log_filter_does_not_hide_the_workers_other_errors_from_sentry():
+    done = python("-c", WITH_LOG_FILTER)
+    assert done.stdout == "about the server\n", done.stderr

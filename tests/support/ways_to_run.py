@@ -13,7 +13,7 @@ import time
 from contextvars import ContextVar
 from pathlib import Path
 
-from echomq import Cancel, Depends, Discard, EchoMQ, Retry, Snooze, current_job, current_jobs
+from echomq import Cancel, Depends, Discard, EchoMQ, JobLogFilter, Retry, Snooze, current_job, current_jobs
 from support.task_groups import raise_in_tasks
 
 INTERRUPTIONS = ("times out", "is cancelled", "is stopped")
@@ -37,7 +37,10 @@ def events_in(path):
 
 
 def record(event):
+    logged_id = JobLogFilter.fields().get("job_id")
     outcome, path = current_jobs()[0].args
+    if logged_id != current_jobs()[0].id:
+        event += f", logged as job {logged_id}"
     with Path(path).open("a") as events:
         events.write(f"{event}\n")
     if outcome == f"fails in {event}":

@@ -152,4 +152,5 @@ def _drop_job_log_events(event: Event, hint: Hint) -> Event | None:
         running = event.get("contexts", {}).get("echomq", {}).get("id")
         return None if isinstance(record.args, tuple) and record.args[:1] == (running,) else event
     is_ours = record.name.startswith("echomq.")
-    return None if is_ours and (hasattr(record, "outcome") or hasattr(record, "job_id")) else event
+    has_job = getattr(record, "job_id", None) is not None  # a `JobLogFilter` sets it to None on all other records
+    return None if is_ours and (hasattr(record, "outcome") or has_job) else event

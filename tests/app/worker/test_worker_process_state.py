@@ -233,6 +233,14 @@ def test_worker_as_pid_1_reaps_orphans_and_forwards_signals(
         worker.close()
 
 
+@pytest.mark.privileged("PID namespaces")
+def test_preload_as_pid_1_does_not_warn_of_the_main_thread(server, tmp_path):
+    (tmp_path / "tasks.py").write_text("import echomq\nmq = echomq.EchoMQ()\n@mq.job\ndef job(): ...\n")
+    command = [*UNSHARE_PIDS, sys.executable, "-m", "echomq", "worker", "tasks:mq", "--preload", "--burst"]
+    done = python("-c", f"import os; os.execvp('unshare', {command})", folder=tmp_path, ECHOMQ_URL=server.url)
+    assert (done.returncode, "lack the threads" in done.stderr) == (0, False), done.stderr
+
+
 def test_embedded_server_path_is_unchanged_by_chdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     connections = EchoMQ(home="data").backend.connections

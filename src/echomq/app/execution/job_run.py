@@ -122,6 +122,11 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         named = {self.job.arguments.name_of(place): args[place] for place in range(count, len(args))}
         return args[:count], named | kwargs
 
+    def internal_log_fields(self) -> dict[str, object]:
+        """See `ContextSource`."""
+        claimed, name = self.claimed, self.envelope.job
+        return {"job_id": claimed.id, "job_name": name, "queue": self.queue, "attempt": claimed.failures + 1}
+
     def note_dependencies(self, values: Collection[object]) -> None:
         """See `ContextSource`."""
         if loaded("sqlalchemy.orm"):  # otherwise the app has no sessions, and SQLAlchemy may not be installed

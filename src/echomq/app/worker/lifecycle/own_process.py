@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import io
 import logging
 import os
 import signal
@@ -267,6 +268,14 @@ def end_process(code: int = 0, last: Callable[[], None] | None = None) -> NoRetu
             call_briefly(last)
     finally:
         os._exit(code)
+
+
+def print_line_by_line() -> None:
+    """Make standard output line-buffered. For a pipe or a file, Python would hold back several kilobytes."""
+    for stream in (sys.stdout, sys.__stdout__):  # the app may have put a wrapper around the original stream
+        if isinstance(stream, io.TextIOWrapper):
+            with suppress(OSError, ValueError):  # the stream is broken or closed
+                stream.reconfigure(line_buffering=True)
 
 
 def flush_output() -> None:

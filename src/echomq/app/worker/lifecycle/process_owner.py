@@ -67,6 +67,8 @@ class ProcessOwner:
         if self.owns_process:
             own_process.leave_pid_1()
             system.use_utf8()
+        if self._is_dedicated():
+            own_process.print_line_by_line()
         try:
             with nullcontext() if self._is_dedicated() else own_process.keeping_signal_handlers():
                 self._run_loop()

@@ -1,0 +1,40 @@
+"""What a job prints appears line by line, but only in a process that exists for the worker."""
+
+from __future__ import annotations
+
+import signal
+
+import pytest
+
+from support.subprocesses import NOTING, python, starting
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("fresh_interpreters")]
+
+TASKS = f"""{NOTING}
+def print_and_hang(text):
+    print(text)
+    time.sleep(600)
+
+mq.job(name="thread")(print_and_hang)
+mq.job(name="process", process=True)(print_and_hang)
+"""
+
+
+@pytest.mark.parametrize("flags", [(), pytest.param(("--max-jobs", "9"), marks=pytest.mark.release)])
+def test_printed_line_reaches_a_pipe_while_the_job_is_running(mq, server, queue, tmp_path, monkeypatch, flags):
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+    with starting(tmp_path, TASKS, server, queue, signal.SIGINT) as start:
+        worker = start("--grace", "0", "--pool", "1", *flags)
+        for name in ("thread", "process"):
+            mq.remote(name).enqueue(name)
+            worker.expect(name)
+
+
+def test_program_that_contains_a_worker_keeps_its_buffering(server):
+    program = """
+import sys, echomq
+mq = echomq.EchoMQ()
+mq.job(name="show")(lambda: print(sys.stdout.line_buffering)).enqueue()
+echomq.Worker(mq, burst=True).run()
+"""
+    assert python("-c", program, ECHOMQ_URL=server.url, PYTHONUNBUFFERED="").stdout == "False\n"
