@@ -85,8 +85,13 @@ def windows_zone(name: str) -> str | None:
 
 @lru_cache(maxsize=1_024)
 def offsets_of(tz: tzinfo) -> tuple[tuple[int, int], ...]:
-    """Return a zone's UTC offsets during `_COMPARED_YEARS`, as (instant when the offset starts, offset) pairs."""
+    """Return a zone's UTC offsets during `_COMPARED_YEARS`."""
     first, last = (int(datetime(year, 1, 1, tzinfo=UTC).timestamp()) for year in _COMPARED_YEARS)
+    return offsets_between(tz, first, last)
+
+
+def offsets_between(tz: tzinfo, first: int, last: int) -> tuple[tuple[int, int], ...]:
+    """Return a zone's UTC offsets between two Unix times, as (instant when the offset starts, offset) pairs."""
     changes = [first]
     while (at := next_clock_change(tz, changes[-1], last)) is not None:
         changes.append(at)
