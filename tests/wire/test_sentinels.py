@@ -132,15 +132,17 @@ async def test_all_connections_follow_a_failover_from_a_frozen_primary(
     async with aconnect(url) as parked, aconnect(url) as conn, conn.subscribe(queue), EchoMQ(url, patience=60) as mq:
         with connect(url) as blocking, blocking.subscribe(queue) as subscription:
             send = mq.job(name="send", queue=queue, result_ttl=86_400)(lambda: None)
-            await send.aenqueue()
+            earlier = await send.aenqueue()
             waiting = asyncio.ensure_future(parked.execute("BLPOP", queue, 0, timeout=None))
             await until(lambda: old.info("clients")["blocked_clients"] == "1")
             servers.wait_replicated()
             old.freeze()
             hearing = asyncio.ensure_future(asyncio.to_thread(subscription.get, 50))
+            reading = asyncio.ensure_future(conn.execute("EXISTS", f"emq:{{{queue}}}:job:{earlier.id}"))
             sending = asyncio.gather(send.aenqueue(), asyncio.to_thread(send.enqueue))
             new = await asyncio.to_thread(servers.fail_over, old, wait=False)
 
+            assert await reading == 1
             for job in await sending:
                 assert new.execute("EXISTS", f"emq:{{{queue}}}:job:{job.id}")
             with pytest.raises(DisconnectedError, match="the Sentinels have chosen another primary"):

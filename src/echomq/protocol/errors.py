@@ -272,6 +272,11 @@ _ADVICE: dict[str, str] = {
         "for the parent, or repeat the flow with its original ids"
     ),
 }
+MOVING_SLOT_ADVICE: Final = (
+    "the hash slot is moving to another node, and its queues stop until all their keys have moved; if the move was "
+    "interrupted, stop all workers and senders of those queues, and only then run valkey-cli --cluster fix"
+)
+"""`--cluster fix` lets a node serve the slot before it has all keys. A claim then drops the jobs that lack a row."""
 _NO_ROOM_FOR_SIGNAL: Final = (
     "job {subject} has no room for this signal: its steps and signals have reached their limit in number or size; "
     "send a smaller value, such as the id of data that is stored elsewhere, or use fewer steps and signals"
@@ -338,6 +343,8 @@ def from_reply(text: str, *, verb: str, subject: str = "", token: str = "") -> S
         )
     if refusal is Refusal.NATIVE_DENIED:
         advice = f"grant the user +{named} (ACL SETUSER), or connect with wire='auto' or wire=4"
+    if refusal in HALF_MOVED:
+        advice = MOVING_SLOT_ADVICE
     if kind is ServerFullError:
         advice = (
             "the server is at maxmemory: give it more memory, "

@@ -21,6 +21,9 @@ a node answers it with CLUSTERDOWN.
 WRITE_CHECK: Final = "write check"
 """The verb of a call that asks whether the server accepts writes. Its refusal is the answer, so it is not retried."""
 
+SLOT_CHECK: Final = "slot check"
+"""The verb of a read that asks whether a hash slot is moving. It is not retried either."""
+
 IDLE_S: Final = 5.0
 """After this many idle seconds, ping before the next call, because a proxy may have silently dropped the connection."""
 
@@ -54,8 +57,12 @@ _READS: Final = frozenset(
 
 
 def is_housekeeping(call: Call[object]) -> bool:
-    """Return whether this is a keepalive, a node lease or a write check. Users should not wait for its retries."""
-    return call is KEEPALIVE or call.verb == WRITE_CHECK or (bool(call.keys) and call.keys[0].startswith(NODE_PREFIX))
+    """Return whether this is a keepalive, a node lease or a check. Users should not wait for its retries."""
+    return (
+        call is KEEPALIVE
+        or call.verb in (WRITE_CHECK, SLOT_CHECK)
+        or (bool(call.keys) and call.keys[0].startswith(NODE_PREFIX))
+    )
 
 
 def writes(call: Call[object]) -> bool:

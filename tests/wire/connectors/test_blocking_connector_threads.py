@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from echomq import metrics
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import DisconnectedError, EchoMQError, ServerError
 from echomq.wire import Connector, connect
@@ -127,11 +128,11 @@ def test_call_that_times_out_waiting_for_the_connection_is_not_sent(server: Serv
         assert conn.run(count(queue), timeout=30) == 1
 
 
-def test_interrupted_sender_fails_other_callers_but_the_connector_stays_usable(server: Server, queue: str) -> None:
+def test_interrupted_sender_fails_only_the_sent_writes_of_other_callers(server: Server, queue: str) -> None:
     with signal_handler(raise_handler_error) as ring, connect(server.url, call_timeout=NEVER_S) as conn:
 
         def ring_when_parked() -> None:
-            wait_until(lambda: len(conn._backlog) == 3, what="the main thread's call waits")
+            wait_until(lambda: len(conn._backlog) == 5, what="the main thread's call waits")
             with server.client() as client:
                 client.execute("LPUSH", f"emq:{{{queue}}}:wake", "1")
             wait_until(lambda: not conn._backlog, what="the main thread's turn")
@@ -141,43 +142,66 @@ def test_interrupted_sender_fails_other_callers_but_the_connector_stays_usable(s
         holder = threading.Thread(target=conn.run, args=(pop(queue),), kwargs={"timeout": None}, daemon=True)
         holder.start()
         parked(server)
-        callers = Callers(conn, pop(queue, "never"), count(queue))
+        # The second count is not sent yet, because the first call of a script on a connection goes alone.
+        callers = Callers(conn, pop(queue, "never"), raw("EXISTS", queue), count(queue), count(queue))
         ringer = threading.Thread(target=ring_when_parked, daemon=True)
         ringer.start()
         with pytest.raises(HandlerError):
             conn.run(count(queue))  # the last in the backlog gets the lock next
-        for each in callers.outcomes():
-            assert isinstance(each, DisconnectedError)
-            assert "interrupted" in str(each)
+        popped, read, sent_write, unsent_write = callers.outcomes()
+        assert [(type(error), error.sent) for error in (popped, sent_write)] == [(DisconnectedError, True)] * 2
+        assert (read, unsent_write) == (0, 1)
         ringer.join()
         holder.join()
-        assert conn.run(echo("next")) == b"next"
+        assert conn.run(count(queue)) == 2
 
 
-def test_sender_interrupted_while_it_reconnects_fails_every_call_of_another_threads_run_many(
-    server: Server, queue: str
-) -> None:
+def test_write_is_not_repeated_if_its_sender_is_interrupted_right_after_the_socket_took_it(server):
+    class Interrupted(socket.socket):
+        def send(self, data):
+            super().send(data)
+            raise HandlerError
+
+    with connect(server.url, call_timeout=NEVER_S) as conn:
+        connection = conn._connection
+        connection._sock = Interrupted(fileno=connection._sock.detach())
+        with pytest.raises(HandlerError):
+            connection.ask([echo("written")], NEVER_S)
+        assert connection.unsent() == set()
+
+
+@pytest.mark.parametrize("tries_in_backlog", [1, 3])
+def test_sender_interrupted_while_it_reconnects_leaves_the_reads_and_unsent_writes_of_others_to_them(
+    server, queue, monkeypatch, tries_in_backlog
+):
+    monkeypatch.setattr("echomq.wire.connectors.blocking_connector._TRIES_IN_BACKLOG", tries_in_backlog)
+    has_rung, interrupted = threading.Event(), threading.Event()
     key = f"emq:{{{queue}}}:n"
     read = raw("GET", key)  # a read whose reply is lost doesn't fail yet: the sender reconnects to repeat it
     reading: list[Future[list[Reply | EchoMQError]]] = []
 
     class Interrupting(Proxy):
         def before_request(self, client: socket.socket, data: bytes) -> None:
+            if has_rung.is_set():
+                return
             if b"HELLO" in data and not reading:  # the main thread has the lock, and will send the backlog too
-                reading.append(pool.submit(conn.run_many, [read] * 3))
+                reading.append(pool.submit(conn.run_many, [read, metrics.counts(queue), count(queue)]))
                 wait_until(lambda: conn._backlog, what="the other thread's calls wait")
             elif key.encode() in data:
                 self.lose_next_reply()
             elif b"HELLO" in data:
+                has_rung.set()
                 ring()
+                interrupted.wait()
 
     with signal_handler(raise_handler_error) as ring, ThreadPoolExecutor(1) as pool, Interrupting(server) as proxy:
         options = ConnectorOptions(timeout=NEVER_S, connect_timeout=NEVER_S, call_timeout=NEVER_S, lease_node=False)
-        # Closing ends a call that was left waiting, but with another error.
-        with closing(Connector(proxy.url, options)) as conn, pytest.raises(HandlerError):
-            conn.run(read)
-    errors = reading[0].result()
-    assert [(type(each), "interrupted" in str(each)) for each in errors] == [(DisconnectedError, True)] * 3
+        with closing(Connector(proxy.url, options)) as conn:
+            with pytest.raises(HandlerError):
+                conn.run(read)
+            interrupted.set()
+            value, counts, written = reading[0].result()
+    assert (value, counts.pending, written) == (None, 0, 1)
 
 
 def test_a_signal_handler_may_call_while_its_thread_waits_for_the_connection(server: Server, queue: str) -> None:

@@ -122,6 +122,15 @@ def test_tls_url_for_a_plain_server_raises_with_a_tls_hint(start_server: Callabl
     fails(plain.tcp_url.replace("valkey://", "valkeys://"), "does the server use TLS?", timeout=2)
 
 
+def test_silent_server_that_has_answered_with_tls_gets_no_tls_hint(secured):
+    works(secured.url())
+    secured.server.freeze()
+    try:
+        fails(secured.url(), "no answer", timeout=0.1)
+    finally:
+        secured.server.thaw()
+
+
 def works(url: str) -> None:
     async def awaited() -> object:
         async with aconnect(url, timeout=30) as conn:
@@ -188,7 +197,7 @@ def test_primary_announced_by_ip_may_use_a_certificate_for_the_sentinel_host(
 
 
 def test_plain_url_for_a_tls_port_suggests_the_tls_scheme(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("echomq.wire.handshake._answer_without_tls", set())  # an earlier test may have had the port
+    monkeypatch.setattr("echomq.wire.handshake._answered", set())  # an earlier test may have had the port
     fails(f"redis://127.0.0.1:{secured.port}", "if the server requires TLS, begin the URL with valkeys:// or rediss://")
     with socket.create_server(("127.0.0.1", 0)) as silent:  # as some providers' proxies are
         fails(f"redis://127.0.0.1:{silent.getsockname()[1]}", "(no answer); if the server requires TLS", timeout=0.2)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import pytest
@@ -230,7 +230,7 @@ async def test_down_node_delays_or_fails_only_its_own_calls(start_cluster: Start
 
 
 @pytest.mark.chaos
-async def test_subscription_moves_off_a_removed_node(start_cluster: StartCluster) -> None:
+async def test_idle_and_busy_subscriptions_move_off_a_removed_node(start_cluster: StartCluster) -> None:
     cluster = start_cluster()
     other, home, third = cluster.primaries
     options: dict[str, Any] = {"lease_node": False, "timeout": 50, "call_timeout": 4}  # which is how often it pings
@@ -238,7 +238,14 @@ async def test_subscription_moves_off_a_removed_node(start_cluster: StartCluster
         async with aconnect(cluster.url, **options) as alistener, alistener.subscribe("news") as aheard:
             home.execute("FLUSHALL")
             home.execute("CLUSTER", "RESET")
-            await until(lambda: heard.get(0.01) or (heard.restored and aheard.restored), "both subscribe elsewhere")
+
+            async def both_have_moved():
+                with suppress(DisconnectedError):
+                    async with alistener.subscribe("other news"):  # the removed node still confirms this
+                        pass
+                return heard.get(0.01) or (heard.restored and aheard.restored)
+
+            await until(both_have_moved, "both subscribe elsewhere")
             await until(lambda: sum(n.execute("PUBSUB", "NUMSUB", "news")[1] for n in (other, third)) == 2, "they hear")
             other.execute("PUBLISH", "news", "back")
             assert [message and message.data for message in (await aheard.get(), heard.get())] == [b"back"] * 2

@@ -52,14 +52,15 @@ class NodeState(Reachability):
         super().record_failed_connect(error, began, options)
         if self.never_reached and not isinstance(error, NotReadyError) and error.__cause__ is not None:
             advice = (
-                "if clients cannot reach the node at it, set cluster-announce-ip and cluster-announce-port on that node"
+                "if it is running, clients cannot reach the address that it announces: set cluster-announce-ip and "
+                "cluster-announce-port on that node"
             )
             if options.tls or self.target.tls:
                 advice += (
                     "; for TLS, also set tls-cluster to yes, and cluster-announce-hostname to a name in the node's "
                     "certificate"
                 )
-            error.args = (f"{str(error).rstrip('.')}. The cluster announces this address: {advice}",)
+            error.args = (f"{str(error).rstrip('.')}. This node of the cluster may be down; {advice}",)
 
     def connect_s(self, options: ConnectorOptions) -> float:
         """Return the connect timeout. It is short early in an outage, as a replica may take over at any moment."""

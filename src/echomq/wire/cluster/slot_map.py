@@ -153,8 +153,11 @@ class SlotMap:
         nodes = dict.fromkeys((*self._seeds, *self._members.values()))
         prefer = prefer or next(iter(self._reached_as.values()), None)
         errors: list[ConnectError] = []
+        first, *others = sorted(nodes, key=lambda node: (node.is_troubled, node is not prefer, node.asked_at))
+        # If the first node is gone, all nodes may have new addresses. So ask the hosts of the URL next.
+        others.sort(key=lambda node: (node.is_troubled, node not in self._seeds))
         try:
-            for node in sorted(nodes, key=lambda node: (node.is_troubled, node is not prefer, node.asked_at)):
+            for node in (first, *others):
                 node.asked_at = time.monotonic()
                 try:
                     self._ask(node)

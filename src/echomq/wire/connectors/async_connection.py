@@ -16,7 +16,7 @@ from echomq.wire.call_kinds import only_reads
 from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.connectors import host_addresses
 from echomq.wire.daemon_threads import start_call
-from echomq.wire.handshake import AskPassword, Handshake, Outcome, SendCommands, not_trusted, tls_advice
+from echomq.wire.handshake import AskPassword, Handshake, Outcome, SendCommands, not_trusted, timeout_hint, tls_advice
 from echomq.wire.loop_lifetime import background_task
 from echomq.wire.pipeline import PendingCall, Pipeline, lost, refusal, unreadable
 from echomq.wire.replication import ReplicatedPipeline
@@ -91,11 +91,10 @@ class AsyncConnection(asyncio.Protocol):
         except ssl.SSLCertVerificationError as error:
             raise not_trusted(self.target, error) from error
         except TimeoutError as error:
-            state = "(no answer)"
-            if self._transport is not None:
-                state += tls_advice(self.target, options.tls)
-            elif options.tls or self.target.tls:
-                state = "(does the server use TLS?)"
+            if self._transport is None:
+                state = timeout_hint(self.target, options.tls)
+            else:
+                state = f"(no answer){tls_advice(self.target, options.tls)}"
             raise ConnectError(f"cannot connect to {address}: timed out after {timeout:g} s {state}") from error
         except OSError as error:
             raise ConnectError(f"cannot connect to {address}: {error.strerror or error}") from error
@@ -263,7 +262,7 @@ class AsyncConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         if self._transport is None:  # a TLS handshake failed, and `_open` gets the error
             return
-        self._end(str(exc) if exc is not None else "the server closed it", repeat_reads=self._handshake_done)
+        self._end(str(exc) if exc is not None else "the server closed it", repeat_reads=True)
         if not self.gone.done():
             self.gone.set_result(None)
 
@@ -272,17 +271,17 @@ class AsyncConnection(asyncio.Protocol):
         if self._transport is not None:
             self._transport.close()
 
-    def drop(self, reason: str) -> None:
+    def drop(self, reason: str, *, repeat_reads: bool = False) -> None:
         """Close immediately, fail the unanswered calls, and stop sending them."""
         self._reset_if_unanswered()
         if self._transport is not None and not self._loop.is_closed():
             self._transport.abort()
-        self._end(reason)
+        self._end(reason, repeat_reads=repeat_reads)
 
     def leave(self, reason: str) -> None:
-        """Like `drop`, but safe to call from any thread."""
+        """Like `drop`, but reads are repeated on the next connection. Safe to call from any thread."""
         with suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(lambda: None if self.ended else self.drop(reason))
+            self._loop.call_soon_threadsafe(lambda: None if self.ended else self.drop(reason, repeat_reads=True))
 
     def _reset_if_unanswered(self) -> None:
         if self.pipeline.sent and self._tcp_socket is not None:
@@ -298,7 +297,7 @@ class AsyncConnection(asyncio.Protocol):
             if future is None or future.done():
                 continue
             # Resend a read-only call, but only once: a call that was already retried has `tries_until` set.
-            if repeat_reads and only_reads(entry.call) and not hasattr(entry, "tries_until"):
+            if repeat_reads and self._handshake_done and only_reads(entry.call) and not hasattr(entry, "tries_until"):
                 self.unsent.append(entry)
             else:
                 future.set_exception(lost(entry.call, self.target.address, reason))

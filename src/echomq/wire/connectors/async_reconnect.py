@@ -533,9 +533,11 @@ class Reconnector:
         self._keepalive = None
         if self.closed or not self._channels:
             return
-        timeout = self._options.call_timeout
-        if self.connection is not None and not self._calls() and self.connection.silent_s() > timeout / 2:
-            self.submit(self.connection.pipeline.keepalive, timeout).add_done_callback(ignore_outcome)
+        timeout, connection = self._options.call_timeout, self.connection
+        # On a cluster, ping a busy connection too: a node that has been removed still confirms subscriptions.
+        if connection is not None and (self._is_cluster or (not self._calls() and connection.silent_s() > timeout / 2)):
+            with suppress(OverloadedError):
+                self.submit(connection.pipeline.keepalive, timeout).add_done_callback(ignore_outcome)
         self._keepalive = self._loop.call_later(timeout, self._keep_alive)
 
     async def detach(self, inbox: MessageBuffer) -> None:

@@ -15,7 +15,16 @@ from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import ConnectError
 from echomq.wire.call_kinds import IDLE_S
 from echomq.wire.connector_options import ConnectorOptions
-from echomq.wire.handshake import AskPassword, Handshake, NotReadyError, Outcome, SendCommands, not_trusted, tls_advice
+from echomq.wire.handshake import (
+    AskPassword,
+    Handshake,
+    NotReadyError,
+    Outcome,
+    SendCommands,
+    not_trusted,
+    timeout_hint,
+    tls_advice,
+)
 from echomq.wire.pipeline import PendingCall, Pipeline, outcome
 from echomq.wire.replication import ReplicatedPipeline
 from echomq.wire.resp import pack
@@ -78,8 +87,8 @@ class BlockingConnection:
         except ssl.SSLCertVerificationError as error:
             raise not_trusted(target, error) from error
         except TimeoutError as error:
-            hint = " (does the server use TLS?)" if options.tls or target.tls else ""
-            raise ConnectError(f"cannot connect to {address}: timed out after {timeout:g} s{hint}") from error
+            hint = timeout_hint(target, options.tls)
+            raise ConnectError(f"cannot connect to {address}: timed out after {timeout:g} s {hint}") from error
         except OSError as error:
             raise ConnectError(f"cannot connect to {address}: {error.strerror or error}") from error
         try:
@@ -286,17 +295,20 @@ class BlockingConnection:
         return stored
 
     def _send(self) -> None:
-        out = self._out
+        # Count the data as sent until the result is known, because a signal handler may raise right after the write.
+        out, self._out = self._out, b""
         try:
             sent = self._sock.send(out if len(out) <= _MAX_WRITE else memoryview(out)[:_MAX_WRITE])
         except _WOULD_BLOCK:
-            return
+            sent = 0
         except (BrokenPipeError, ConnectionResetError):
             # Stop writing, but don't raise yet. The server has closed the connection, and its last message (for
             # example, that it has too many clients) may still be readable.
-            self._out = b""
             self._write_failed = True
             return
+        except OSError:
+            self._out = out
+            raise
         self._out = memoryview(out)[sent:] if sent < len(out) else b""
 
     def _receive(self, deadline: float) -> bytes:

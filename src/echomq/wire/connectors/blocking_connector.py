@@ -6,6 +6,9 @@ each of those gets its own result or error.
 No call is left in the backlog while the lock is free: a thread that releases the lock, or gives up waiting for it,
 wakes the thread that made the last call in the backlog. Only the last call's thread is certain to be waiting for that
 call. The thread of an earlier call may be waiting for another one, made by a signal handler that interrupted it.
+
+If the sending thread is interrupted, as by a `gevent.Timeout`, the other threads send their reads and unsent calls
+again. Only their writes that may have run fail.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ import queue as queues  # its names are looked up at each use, because gevent ma
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache, lru_cache, partial
@@ -46,6 +49,7 @@ from echomq.wire.calls import check_calls, check_command, not_a_call, run_plan_b
 from echomq.wire.cluster.known_clusters import raise_if_cluster
 from echomq.wire.connector_options import DEFAULT, RECONNECT, ConnectorOptions, ConnectorOptionsDict, Timeout
 from echomq.wire.connectors.blocking_connection import (
+    PENDING,
     AwaitedReply,
     BlockingCall,
     BlockingConnection,
@@ -80,6 +84,10 @@ _MAX_FAST_PAYLOAD: Final = 1 << 16
 _ASSUME_ALIVE_S: Final = 50e-6
 """For this many seconds after a reply, the connection is assumed to be still open."""
 _INTERRUPTED: Final = "the thread that sent the call was interrupted"
+_SEND_AGAIN: Final = object()
+"""The result that an interrupted thread gives to another thread's call which is safe to repeat."""
+_TRIES_IN_BACKLOG: Final = 3
+"""After this many interrupted senders, a thread waits for the connection lock and sends its calls itself."""
 
 
 class Connector:
@@ -130,6 +138,10 @@ class Connector:
         self._busy = False
         self._has_own_timeout = False
         self._backlog: deque[BacklogItem] = deque()
+        self._taken: Sequence[BacklogItem] = ()
+        """The calls that the lock's holder has taken from the backlog."""
+        self._repeatable: set[BlockingCall] = set()
+        """The calls that are safe to send again after the lock's holder was interrupted."""
         self._prepare_lock = threading.RLock()
 
     def __repr__(self) -> str:
@@ -247,7 +259,7 @@ class Connector:
             try:
                 self.internal_send(round_trip, timeout)
             except EchoMQError as error:
-                _fail_each(dict.fromkeys(round_trip, error))
+                _fail_each(dict.fromkeys(_pending(round_trip), error))
         return [cast("T | EchoMQError", reply.value) for reply in replies]
 
     @uninterrupted
@@ -301,7 +313,7 @@ class Connector:
         return PendingCall(call, reply, packed, native=native)
 
     def internal_send(self, entries: list[BlockingCall], timeout: Timeout) -> None:
-        """Send `entries` and store their results. Raises if none of them can be sent."""
+        """Send `entries` and store their results. An error that it raises applies to the calls without a result."""
         if (router := self._router) is not None:
             self._join_node_lease(router.slots.target)  # a forked child must acquire its own node lease
             router.send(entries, timeout)
@@ -331,15 +343,20 @@ class Connector:
                     "not sent"
                 )
             self._waiting += len(entries)
+        remaining = entries
         try:
-            if timeout is DEFAULT:
-                self._wait_in_backlog(entries, self._options.call_timeout)
-                return
+            for _ in range(_TRIES_IN_BACKLOG if timeout is DEFAULT else 0):
+                try:
+                    self._wait_in_backlog(remaining, self._options.call_timeout)
+                finally:
+                    remaining = _reopened(remaining)  # after an error too, or `_SEND_AGAIN` would pass for a result
+                if not remaining:
+                    return
             self._lock_connection(seconds)
         finally:
             with self._count_lock:
                 self._waiting -= len(entries)
-        self._send_and_unlock(entries, seconds)
+        self._send_and_unlock(remaining, seconds)
 
     def _lock_connection(self, seconds: float | None) -> None:
         began = time.monotonic()
@@ -421,7 +438,7 @@ class Connector:
             self._spare.internal_send(entries, seconds)
             return
         from_backlog: list[BacklogItem] = []
-        self._busy, self._sending = True, len(entries)
+        self._busy, self._sending, self._taken = True, len(entries), from_backlog
         self._has_own_timeout = seconds != self._options.call_timeout
         try:
             try:
@@ -438,11 +455,13 @@ class Connector:
                 self._exchange(connection, entries, seconds)
         finally:
             self._busy, self._sending, self._has_own_timeout = False, 0, False
+            repeatable, self._repeatable, self._taken = self._repeatable, set(), ()
             self._unlock_connection()
             for others, woken in from_backlog:
                 for entry in others:
                     if entry.waiter is not None and not entry.waiter.done():
-                        entry.waiter.value = lost(entry.call, "the server", _INTERRUPTED)
+                        is_safe = entry in repeatable or only_reads(entry.call)
+                        entry.waiter.value = _SEND_AGAIN if is_safe else lost(entry.call, "the server", _INTERRUPTED)
                 woken.put(None)
 
     def _send_with_backlog(
@@ -492,7 +511,7 @@ class Connector:
                 reason = error.strerror or str(error)
                 errors = self._fail_unanswered(connection, entries, reason, repeat_reads=until is None)
             except BaseException:
-                _fail_each(self._fail_unanswered(connection, entries, _INTERRUPTED))
+                self._fail_interrupted(connection)
                 raise
             else:
                 return
@@ -504,15 +523,25 @@ class Connector:
             if not errors or self._closing or (left <= 0 and not gets_one_connect):
                 _fail_each(errors)
                 return
-            if not gets_one_connect:
-                time.sleep(min(left, outage.pause_s()))  # back off
             entries = list(errors)
             try:
+                if not gets_one_connect:
+                    time.sleep(min(left, outage.pause_s()))  # back off
                 connection = self._ensure_connected(until)
             except (EchoMQError, ClusterFoundError) as error:
                 _fail(entries, error if isinstance(error, EchoMQError) else errors[entries[0]])
                 return
+            except BaseException:
+                self._repeatable.update(entries)
+                raise
             exchange = partial(connection.exchange, entries, seconds or _FOREVER)
+
+    def _fail_interrupted(self, connection: BlockingConnection) -> None:
+        """Fail the other threads' writes that may have run, and note that their remaining calls can be repeated."""
+        self._disconnect()
+        # Treat each thread separately, because a call has to keep its order only among the calls of its own thread.
+        for entries, _ in self._taken:
+            self._repeatable.update(self._fail_unanswered(connection, entries, _INTERRUPTED, repeat_reads=True))
 
     def _take_turned_away(self, connection: BlockingConnection, entries: list[BlockingCall]) -> NeverRan:
         """Take back the pending calls after the server refused some, and disconnect if it is not the primary."""
@@ -732,6 +761,14 @@ def _enqueue_template(queue: str, length: int, native: bool) -> tuple[bytes, byt
 
 def _pending(entries: list[BlockingCall]) -> list[BlockingCall]:
     return [entry for entry in entries if entry.waiter is not None and not entry.waiter.done()]
+
+
+def _reopened(entries: list[BlockingCall]) -> list[BlockingCall]:
+    """Make the calls that must be sent again pending, and return them."""
+    for entry in entries:
+        if entry.waiter is not None and entry.waiter.value is _SEND_AGAIN:
+            entry.waiter.value = PENDING
+    return _pending(entries)
 
 
 def _fail(entries: list[BlockingCall], error: EchoMQError) -> None:
