@@ -27,32 +27,37 @@ class LocalWorker:
     neglects: str | None = None
 
 
-def local_workers(conn: Connector, queues: Sequence[str], *, live_ms: int, late_ms: int) -> list[LocalWorker]:
+def local_workers(
+    conn: Connector, queues: Sequence[str], moving: Sequence[str], *, live_ms: int, late_ms: int
+) -> list[LocalWorker]:
     """Return this host's workers for these queues.
 
-    A worker without a recent heartbeat is omitted if its process has exited or has been replaced.
+    A worker without a recent heartbeat is omitted if its process has exited or has been replaced. The jobs of the
+    `moving` queues are not checked, because waiting for their hash slots could outlast a probe's timeout.
     """
     here = [worker for worker in conn.run(workers(queues)) if worker.host == socket.gethostname()]
     live = [worker for worker in here if worker.silent <= live_ms * MS]
     hung = [
         worker for worker in here if worker not in live and process_exists(worker.pid) and not _replaced(worker, live)
     ]
-    if waiting := _neglected_jobs(conn, live, late_ms):
+    if waiting := _neglected_jobs(conn, live, moving, late_ms):
         time.sleep(SECOND_LOOK_S)  # a healthy worker claims the waiting jobs in this time
-        waiting &= _neglected_jobs(conn, live, late_ms)
+        waiting &= _neglected_jobs(conn, live, moving, late_ms)
     neglects = {name: queue for name, queue, _ in sorted(waiting)}
     found = [LocalWorker(worker, alive=True, neglects=neglects.get(worker.name)) for worker in live]
     return found + [LocalWorker(worker, alive=False) for worker in hung]
 
 
-def _neglected_jobs(conn: Connector, live: Sequence[WorkerInfo], late_ms: int) -> set[tuple[str, str, str]]:
+def _neglected_jobs(
+    conn: Connector, live: Sequence[WorkerInfo], moving: Sequence[str], late_ms: int
+) -> set[tuple[str, str, str]]:
     """Find overdue jobs that an idle worker could claim, and return them as (worker name, queue, job id).
 
     A worker only counts as idle if none of its queues has an active job. A job that some worker has declined is
     ignored, because it keeps its due time while workers claim it again and again.
     """
     idle = [worker for worker in live if not worker.in_hand]
-    found, _ = conn.run(overviews(sorted({queue for worker in idle for queue in worker.queues})))
+    found, _ = conn.run(overviews(sorted({queue for worker in idle for queue in worker.queues if queue not in moving})))
     busy = {overview.queue for overview in found if overview.seen.active}
     late: dict[str, str] = {}
     for overview in found:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Hashable, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import quote, urlencode
@@ -12,13 +12,14 @@ from urllib.parse import quote, urlencode
 from echomq.app.echomq import EchoMQ
 from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.queue_names import all_queues, first_few, some_listed
+from echomq.app.inspect.server_state import ServerProblem, server_problems
 from echomq.dashboard.markup import Html
 from echomq.dashboard.read_cache import MANY_QUEUES, Readings, StillReadingError
 from echomq.dashboard.request_response import Request
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one
-from echomq.protocol.errors import ConnectError, InvalidInputError
+from echomq.protocol.errors import ConnectError, EchoMQError, InvalidInputError
 from echomq.protocol.limits import MAX_NAME, listed
 
 T = TypeVar("T")
@@ -36,6 +37,8 @@ _PREVIEW_TIMEOUT_S: Final = 0.075
 """The read timeout for the preview of a page with very many queues, measured from the start of the request."""
 _MENU_TIMEOUT_S: Final = 0.02
 """The read timeout for the counts in the menu."""
+_PROBLEMS_TIMEOUT_S: Final = 0.5
+"""The read timeout for the server's problems. A silent primary without queues must not use up a page's time."""
 _SEARCH_WAIT_S: Final = 0.03
 """How long a page waits for a search, measured from when the page requests it."""
 _PING_TIMEOUT_S: Final = 1.0
@@ -81,6 +84,8 @@ class Visit:
     """Whether a read has timed out."""
     outdated: bool = False
     """Whether the page uses stale data and must show a warning about it."""
+    server_problems: Sequence[ServerProblem] = ()
+    """The problems that every page shows above its content."""
     _began: float = field(default_factory=time.monotonic)
     _now_ms: int | None = None
 
@@ -175,6 +180,13 @@ class Visit:
         """
         if not self.readings.answers(lambda: self.mq.run(discovery.clock()), _PING_TIMEOUT_S):
             raise ConnectError("nothing was changed, because the server is not responding: try again when it is back")
+
+    def read_server_problems(self) -> None:
+        """Set `server_problems`. If they cannot be read, the page's own reads report the cause."""
+        brief = replace(self, wait_s=None if self.hurried else _PROBLEMS_TIMEOUT_S, _began=time.monotonic())
+        with suppress(EchoMQError, StillReadingError):
+            found = brief.read("server problems", lambda: server_problems(self.mq.scope()))
+            self.server_problems = () if brief.outdated else found
 
     def count_queues(self) -> None:
         """Read enough queue names to determine whether there are very many queues, unless that is already known."""

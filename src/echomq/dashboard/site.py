@@ -11,7 +11,7 @@ from typing import Final
 from echomq.app.echomq import EchoMQ
 from echomq.dashboard import actions
 from echomq.dashboard.layout import framed
-from echomq.dashboard.markup import Html, html
+from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Mask, Page, Visit
 from echomq.dashboard.page_parts import duration, empty, moment, note, sentence
 from echomq.dashboard.read_cache import AWAY, Readings, StillReadingError, in_background
@@ -62,6 +62,7 @@ class Site:
         except EchoMQError as error:
             page = _problem(502, "The server refused the request", error, live=path in PAGES)
         notes, age = actions.said(visit), timedelta(seconds=int(time.monotonic() - visit.read_at))
+        notes += join(note(sentence(problem.headline), sentence(problem.detail)) for problem in visit.server_problems)
         if (away_since := self._readings.away_since) is not None:
             since = datetime.now(UTC) - timedelta(seconds=time.monotonic() - away_since)
             old = f" These numbers are {duration(age)} old." if page.status == 200 else ""
@@ -94,6 +95,7 @@ class Site:
 
 def _page_or_preview(visit: Visit, path: str) -> Page:
     visit.count_queues()
+    visit.read_server_problems()
     try:
         return PAGES[path](visit)
     except StillReadingError:

@@ -159,7 +159,8 @@ def log_recovery(name: str, failures: int) -> None:
 
 def error_line(error: BaseException) -> str:
     """Format an error for the log: one line for an `EchoMQError`, with the traceback for anything else."""
-    return one_line(error) if isinstance(error, EchoMQError) else failure_text(error, LINE)
+    # Our own errors may be longer, because they end with the remedy.
+    return one_line(error, 3 * LINE) if isinstance(error, EchoMQError) else failure_text(error, LINE)
 
 
 class EventCounter:

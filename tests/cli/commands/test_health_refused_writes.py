@@ -84,10 +84,16 @@ def test_user_who_may_only_read_gets_the_verdict_on_the_queues(run_cli, shop, cl
     assert run_cli("health", "--url", url).code == 0
 
 
-def test_replica_gets_the_verdict_on_the_queues(run_cli, shop):
+def test_replica_gets_the_verdict_on_the_queues_but_blames_no_worker(run_cli, shop):
     add_silent_worker(shop)
     shop.raw.execute("REPLICAOF", "127.0.0.1", 0)
-    assert (run_cli("health").code, run_cli("health", "--here").code) == (0, 3)
+    assert (run_cli("health").code, run_cli("health", "--here").code) == (0, 1)
+
+
+@pytest.mark.slow
+def test_url_of_a_clusters_replica_gets_no_warning(run_cli, cluster):
+    result = run_cli("health", "--here", "--url", cluster.replicas_of(cluster.primaries[0])[0].tcp_url)
+    assert (result.code, result.err) == (3, "")
 
 
 @pytest.mark.slow

@@ -15,6 +15,7 @@ from echomq.identity.times import format_duration
 if TYPE_CHECKING:
     from echomq.app.inspect.health import QueueProblem
     from echomq.app.inspect.overview import QueueOverview
+    from echomq.app.inspect.server_state import ServerProblem
     from echomq.cli.local_health import LocalWorker
 
 HEALTHY: Final = 0
@@ -77,6 +78,7 @@ def health(
 
     With --here, exit code 3 means that this machine has no live worker, or that a worker is hanging. Exit code 4 means
     that a worker is idle although a job has waited longer than --late, or that timed-out threads hold all its slots.
+    Both become 1 while the server is a replica or a queue's hash slot is moving.
 
     \b
     Exit codes:
@@ -104,17 +106,25 @@ def health(
     from echomq.app.inspect.queue_primaries import queues_by_primary
     from echomq.app.inspect.queues import overviews
     from echomq.app.inspect.refused_writes import refusals
+    from echomq.app.inspect.server_state import REPLICA, moving_queues, reshard_problem
     from echomq.app.inspect.waiting.why import SERVER_FULL
     from echomq.cli import output, queue_rows
     from echomq.cli.local_health import local_workers
+    from echomq.protocol.cluster_nodes import IS_REPLICA
+    from echomq.protocol.composition import one, or_refusal
 
     live_ms, late_ms = round(silence * 1_000), round(late * 1_000)
     with connected(url, fence, wire) as conn:
+        problem = REPLICA if conn.run(or_refusal(one(IS_REPLICA))) is True else None
+        if problem is not None:
+            output.warn(str(problem))
         names = known_queues(conn, queues or [])
         refused = refusals(conn, conn.run(queues_by_primary(names)))
         if here:
-            workers = local_workers(conn, names, live_ms=live_ms, late_ms=late_ms)
-            raise typer.Exit(_report_workers(workers, next(iter(refused.values()), None), json=json))
+            moving = conn.run(moving_queues(names)) if conn.is_cluster else []
+            problem = problem or reshard_problem(moving)
+            workers = local_workers(conn, names, moving, live_ms=live_ms, late_ms=late_ms)
+            raise typer.Exit(_report_workers(workers, next(iter(refused.values()), None), problem, json=json))
         found, broken = conn.run(overviews(names, live_ms=live_ms))
         full_and_unused = not (found or broken) and conn.run(server_memory.any_is_full())
     verdicts = [_verdict(overview, late_ms, refused.get(overview.queue)) for overview in found]
@@ -136,8 +146,8 @@ def health(
             }
         )
     elif not verdicts:
-        problem = next(iter(refused.values()), SERVER_FULL if full_and_unused else None)
-        output.line(f"UNHEALTHY: {problem}" if problem else "healthy: there are no queues on this server")
+        cause = next(iter(refused.values()), SERVER_FULL if full_and_unused else None)
+        output.line(f"UNHEALTHY: {cause}" if cause else "healthy: there are no queues on this server")
     else:
         for verdict in verdicts:
             output.line(verdict.line)
@@ -164,16 +174,24 @@ def _worst(verdicts: list[Verdict], otherwise: int) -> int:
     return min((verdict.code for verdict in verdicts if verdict.code != HEALTHY), default=otherwise)
 
 
-def _report_workers(workers: list[LocalWorker], refused: str | None, *, json: bool) -> int:
+def _report_workers(
+    workers: list[LocalWorker], refused: str | None, problem: ServerProblem | None, *, json: bool
+) -> int:
     """Print the health of this machine's workers, and return the exit code.
 
-    While writes are `refused`, a worker can neither send heartbeats nor claim jobs, so it is not blamed.
+    While writes are `refused`, a worker can neither send heartbeats nor claim jobs, so it is not blamed. Another
+    `problem` of the server can make a sound worker seem absent or idle, so it replaces only those verdicts.
     """
     from echomq.cli import output
 
     host = socket.gethostname()
     verdicts = [Verdict(worker.info.name, *_worker_verdict(worker, refused)) for worker in workers]
     absent = Verdict(host, BROKEN, refused) if refused else Verdict(host, UNSERVED, "no live worker on this machine")
+    if problem is not None:
+        absent, *verdicts = (
+            Verdict(verdict.name, BROKEN, str(problem)) if verdict.code in (UNSERVED, LATE) else verdict
+            for verdict in (absent, *verdicts)
+        )
     code = _worst(verdicts or [absent], HEALTHY)
     if json:
         rows = [verdict.as_json("name") for verdict in verdicts]

@@ -111,7 +111,7 @@ def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:
     notes += failures.blocked_notes(visit, queues, _MAX_NOTES)
     if any(QueueProblem.SERVER_FULL in queue.problems for queue in queues):
         notes.insert(0, _full_note(visit))
-    if not notes and not visit.preview:
+    if not (notes or visit.preview or visit.server_problems):
         held, retrying = sum(queue.held for queue in queues), sum(queue.failing for queue in queues)
         text = (
             f"Pauses or limits are holding back {counted(held, 'job')}. Nothing else is stuck."
@@ -130,7 +130,7 @@ def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:
 
 def _stuck_note(visit: Visit, queue: QueueInfo) -> Html:
     if queue.error:
-        return page_parts.note(f"{short(queue.name)} cannot be read.", cut(queue.error))
+        return page_parts.note(f"{short(queue.name)} cannot be read.", cut(queue.error, 600))
     show = link(visit.url("jobs", queue=queue.name), "Show them")
     if queue.problems[0] is QueueProblem.LATE:
         return page_parts.note(f"Scheduled work in {short(queue.name)} is {page_parts.duration(queue.late)} overdue.")

@@ -20,7 +20,7 @@ def page(visit: Visit) -> Page:
     if not exists and name not in visit.mq.scope()[1]:
         return Page(short(name), page_parts.empty("There is no such queue."), place="", status=404)
     if queue.error:
-        return Page(short(name), page_parts.note("This queue cannot be read.", cut(queue.error)), place="")
+        return Page(short(name), page_parts.note("This queue cannot be read.", cut(queue.error, 600)), place="")
     body = html(
         '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}{}{}{}{}{}',
         _verdict(queue),
