@@ -30,6 +30,24 @@ def test_printed_line_reaches_a_pipe_while_the_job_is_running(mq, server, queue,
             worker.expect(name)
 
 
+def test_broken_pipe_fails_no_job_that_prints(mq, server, queue, tmp_path):
+    tasks = f"""{NOTING}
+reading, writing = os.pipe()
+os.close(reading)
+os.dup2(writing, 1)
+
+@mq.job(name="chatty", max_attempts=1)
+def chatty():
+    for number in range(1_000):
+        print(number, "x" * 200)
+"""
+    (tmp_path / "tasks.py").write_text(tasks)
+    job = mq.remote("chatty").enqueue()
+    environment = {"ECHOMQ_URL": server.url, "QUEUE": queue, "PYTHONUNBUFFERED": ""}
+    done = python("-m", "echomq", "worker", "tasks:mq", "--burst", folder=tmp_path, **environment)
+    assert (done.returncode, job.state()) == (0, "completed"), done.stderr
+
+
 def test_program_that_contains_a_worker_keeps_its_buffering(server):
     program = """
 import sys, echomq

@@ -12,10 +12,11 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import contextmanager, suppress
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from traceback import walk_tb
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, cast
 
 from echomq._system import system
 from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
@@ -271,11 +272,25 @@ def end_process(code: int = 0, last: Callable[[], None] | None = None) -> NoRetu
 
 
 def print_line_by_line() -> None:
-    """Make standard output line-buffered. For a pipe or a file, Python would hold back several kilobytes."""
+    """Make standard output line-buffered. For a pipe or a file, Python would hold back several kilobytes.
+
+    Lines that cannot be written are dropped. Otherwise a broken pipe or a full disk would fail every job that prints.
+    """
     for stream in (sys.stdout, sys.__stdout__):  # the app may have put a wrapper around the original stream
-        if isinstance(stream, io.TextIOWrapper):
-            with suppress(OSError, ValueError):  # the stream is broken or closed
+        if isinstance(stream, io.TextIOWrapper) and not stream.line_buffering:
+            with suppress(OSError, ValueError, AttributeError):  # the stream is closed, or has no buffered file
+                file = cast("Any", stream).buffer.raw
+                file.write = partial(_write_or_drop, file.write)
                 stream.reconfigure(line_buffering=True)
+
+
+def _write_or_drop(write: Callable[[bytes], int | None], data: bytes) -> int | None:
+    try:
+        return write(data)
+    except OSError as error:
+        if error.errno is None:  # not the system's error, but for example the job's timeout
+            raise
+        return len(data)
 
 
 def flush_output() -> None:
