@@ -105,7 +105,7 @@ def _summary(visit: Visit, groups: Sequence[FailureInfo], counts: _Counts, *, is
     text = f"{counted(sum(queue.dead for queue in queues), 'dead job')} and {_total(queues, with_dead=False)} retrying"
     if (total := badge_count(queues)).with_dead:
         text = f"{total.text} in all: {text}"
-    if not is_complete:
+    if not is_complete or any(queue.failing_at_least for queue in queues):
         dead = counted(sum(group.dead for group in groups), "dead job")
         text += f". This list has {dead} and {counts.retrying(*groups)} retrying"
     return f"{text}, in {counted(len(groups), 'group')} by name and error."
