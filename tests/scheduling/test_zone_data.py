@@ -58,6 +58,11 @@ def test_zone_with_the_same_rules_or_without_system_data_gets_no_warning(name):
     assert outdated_warning(name) is None
 
 
+def test_package_without_a_version_gives_no_warning_and_no_error(monkeypatch):
+    monkeypatch.delattr("tzdata.IANA_VERSION")
+    assert outdated_warning(OUTDATED) is None
+
+
 @pytest.fixture
 def mq(server, queue):
     with EchoMQ(server.url, default_queue=queue, tz=OUTDATED) as mq:

@@ -38,7 +38,7 @@ def outdated_warning(name: str) -> str | None:
     from importlib.resources import files
     from zoneinfo import ZoneInfo
 
-    with suppress(ImportError, OSError):  # a distribution may leave out the package, or have zones of its own
+    with suppress(Exception):  # a missing or altered package must not stop a schedule that uses the system's data
         tzdata = import_module("tzdata")
         with (files(tzdata) / "zoneinfo" / name).open("rb") as file:
             if version < tzdata.IANA_VERSION and _differ_within_a_year(zone(name), ZoneInfo.from_file(file)):
