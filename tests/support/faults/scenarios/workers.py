@@ -45,6 +45,28 @@ def backlog(world):
 
 
 @scenario
+def backlogs_turn_long(world):
+    """Finished jobs are gathered in two queues. The last jobs are long, so the ones behind them are handed back."""
+
+    async def pace(tag: str, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+        world.record(tag)
+
+    world.job("a", name="pace")(pace)
+    world.job("b", name="pace_in_b")(pace)
+    seconds = [0.001] * 33 + [0.2] * 6
+
+    def send(app):
+        return app.mq.enqueue_many(
+            job.s(f"{job.name} {n}", each) for job in (app.pace, app.pace_in_b) for n, each in enumerate(seconds)
+        )
+
+    world.without_faults(send)
+    world.start_workers(concurrency=4)
+    world.expect(*(f"{name} {n}" for name in ("pace", "pace_in_b") for n in range(len(seconds))))
+
+
+@scenario
 def burst(world):
     world.without_faults(lambda app: chain(app.say.s("x"), app.say_in_b.s("y")).enqueue())
     world.start_workers(1, burst=True)
