@@ -16,7 +16,7 @@ from environments import ROOT, MissingError, relay
 from field import Field, gathered
 from measures import Figures
 from processes import adopt, busy, worked_in_all
-from rows import DISTANT, FEATURES, LANES, LIBRARIES, ROWS, WAITING
+from rows import DISTANT, GROUPS, LANES, LIBRARIES, QUEUES, ROWS, WAITING
 
 LOUD = 0.15
 """Cores that others may use before a figure is worth little."""
@@ -24,7 +24,7 @@ CURVES = ("workers", "size")
 """Programs beside this folder, which measure this tree alone."""
 GOALS = ("batches", "streams", "listeners", "copying")
 """More of them, which run only when they are named, and exit with 1 if they miss a goal."""
-NAMES = (*ROWS, "features", *CURVES, *GOALS)
+NAMES = (*ROWS, *GROUPS, *CURVES, *GOALS)
 
 
 def options() -> argparse.Namespace:
@@ -36,7 +36,7 @@ def options() -> argparse.Namespace:
     parser.add_argument("--scale", type=float, default=1, help="of the numbers of jobs")
     given = parser.parse_args()
     asked = given.only.split(",") if given.only else list(ROWS)
-    asked = [row for name in asked for row in (FEATURES if name == "features" else [name])]
+    asked = [row for name in asked for row in GROUPS.get(name, [name])]
     given.rows = [row for row in asked if row not in CURVES + GOALS]
     given.curves = [curve for curve in CURVES if curve in asked or not (given.only or given.against)]
     given.goals = [program for program in GOALS if program in asked]
@@ -110,9 +110,22 @@ def compare(given: argparse.Namespace) -> None:
             print(f"{title:60} {entry.key:20} {entry.figure:>12}  {entry.times}")
     for fault in report.faults(rounds):
         print(f"FAULT {fault}")
-    whole = all(rounds.get(row, {}).keys() >= ROWS[row].jobs.keys() for row in ROWS)
-    if whole and given.scale == 1 and (given.rounds is None or given.rounds >= 3):
-        pages.write(field, {row: {key: rounds[row][key] for key in ROWS[row].jobs} for row in ROWS})
+    if given.scale == 1 and (given.rounds is None or given.rounds >= 3):
+        publish(field, rounds)
+
+
+def publish(field: Field, rounds: report.Rounds) -> None:
+    """Rewrite each table whose rows have all been measured, with all their libraries."""
+    whole = {
+        row: {key: seen[key] for key in ROWS[row].jobs}
+        for row, seen in rounds.items()
+        if seen.keys() >= ROWS[row].jobs.keys()
+    }
+    if whole.keys() >= QUEUES.keys():
+        pages.write_queues(field, whole)
+        print("the rows of queues are written to docs/performance.md")
+    if whole.keys() >= ROWS.keys():
+        pages.write(field, whole)
         print("written to docs/performance.md, bench/README.md and README.md")
 
 

@@ -14,7 +14,20 @@ from chart import bars
 from environments import ROOT, versions
 from field import Field
 from report import Rounds, lines, median, rounded
-from rows import DISTANT, EVERYDAY, FEATURES, IN_DJANGO, LANES, LIBRARIES, RESUMING, ROWS, RUNNING_COSTS, TUNED, WAITING
+from rows import (
+    DISTANT,
+    EVERYDAY,
+    FEATURES,
+    IN_DJANGO,
+    LANES,
+    LIBRARIES,
+    QUEUES,
+    RESUMING,
+    ROWS,
+    RUNNING_COSTS,
+    TUNED,
+    WAITING,
+)
 
 BEGIN = "<!-- `make bench` writes what follows -->\n"
 END = "<!-- `make bench` wrote what precedes -->\n"
@@ -44,9 +57,28 @@ def write(field: Field, rounds: Rounds) -> None:
     replace(ROOT / "bench" / "README.md", "\n".join(details))
 
 
-def replace(page: Path, text: str) -> None:
+def write_queues(field: Field, rounds: Rounds) -> None:
+    """Write what the everyday plain job costs in one queue and in several, and how that was measured."""
+    written = ["| | the worker's time a job | the server's | EchoMQ's rate | others |", "|---|--:|--:|--:|---|"]
+    for row in QUEUES:
+        ((title, (ours, *peers)),) = lines(rounds, [row])
+        times = [f"{rounded(median(rounds[row]['ours'], name)):,.0f} µs" for name in ("worker_us", "server_us")]
+        beside = "<br>".join(f"{LIBRARIES[each.key].name} {each.figure}" for each in peers)
+        written.append(f"| {title} | {' | '.join(times)} | {ours.figure} | {beside} |")
+    peers_named = (f"{key} {versions(field.contestants[key].python)[key]}" for key in ("cauli", "dramatiq"))
+    told = (
+        f"Medians of {len(rounds['queues-1']['ours'])} rounds on {time.strftime('%Y-%m-%d')}. {machine(field)};"
+        f" {', '.join(peers_named)}."
+    )
+    text = "\n".join([*written, "", textwrap.fill(told, 120, break_on_hyphens=False), ""])
+    replace(ROOT / "docs" / "performance.md", text, "make bench ONLY=queues")
+
+
+def replace(page: Path, text: str, command: str = "make bench") -> None:
+    """Put `text` between the marks that name `command`."""
     old = page.read_text(encoding="utf-8")
-    begins, ends = old.index(BEGIN) + len(BEGIN), old.index(END)
+    begin, end = (mark.replace("make bench", command) for mark in (BEGIN, END))
+    begins, ends = old.index(begin) + len(begin), old.index(end)
     page.write_text(f"{old[:begins]}\n{text}\n{old[ends:]}", encoding="utf-8")
 
 
@@ -125,7 +157,6 @@ def costs(rounds: Rounds) -> str:
 
 def method(field: Field, rounds: Rounds) -> str:
     """The machine, the date and what took part."""
-    processor = next(line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name"))
     peers = {key: LIBRARIES[key].packages[0].partition("[")[0] for key in field.contestants if LIBRARIES[key].packages}
     late = median(rounds["spread"]["ours6"], "sleeper_p99")
     ping = median([each for row in DISTANT for seen in rounds[row].values() for each in seen], "ping_ms")
@@ -134,11 +165,19 @@ def method(field: Field, rounds: Rounds) -> str:
     named = ", ".join(f"{name} {version}" for name, version in found.items())
     told = (
         f"Medians of interleaved rounds on {time.strftime('%Y-%m-%d')}: {counts(rounds)}."
-        f" {processor.partition(':')[2].strip()}, {os.cpu_count()} cores, Linux {platform.release().partition('-')[0]},"
-        f" Python {field.python}, Redis {field.version}; {named}. A PING through the relay took {ping:.2f} ms."
+        f" {machine(field)}; {named}. A PING through the relay took {ping:.2f} ms."
         f" A program that only slept until an instant woke {late:.1f} ms after it at the 99th percentile."
     )
     return textwrap.fill(told, 120, break_on_hyphens=False) + "\n"
+
+
+def machine(field: Field) -> str:
+    """The processor, the system, the Python and the server."""
+    processor = next(line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name"))
+    return (
+        f"{processor.partition(':')[2].strip()}, {os.cpu_count()} cores, Linux {platform.release().partition('-')[0]},"
+        f" Python {field.python}, Redis {field.version}"
+    )
 
 
 def counts(rounds: Rounds) -> str:

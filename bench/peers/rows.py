@@ -189,6 +189,25 @@ EVERYDAY = {
     ),
 }
 
+QUEUES = {
+    f"queues-{queues}": Row(
+        partial(measures.everyday, kind="plain", queues=queues),
+        {"ours": jobs, "cauli": 30_000, "dramatiq": 1_500},
+        rate(title),
+        MANY,
+    )
+    for queues, jobs, title in (
+        (1, 15_000, "a backlog in one queue"),
+        (3, 9_000, "backlogs in three queues"),
+        (10, 5_000, "backlogs in ten queues"),
+    )
+} | {
+    "queues-singly": Row(
+        partial(measures.everyday, kind="plain", concurrency=1), {"ours": 2_500}, rate("one job at a time"), MANY
+    ),
+}
+"""These rows have a table of their own, so that they can be measured without the others."""
+
 IN_DJANGO = {
     "django": Row(
         measures.in_django,
@@ -336,4 +355,6 @@ TUNED = {
     ),
 }
 
-ROWS = DISTANT | WAITING | EVERYDAY | IN_DJANGO | RUNNING_COSTS | RESUMING | LANES | TUNED | FEATURES
+ROWS = DISTANT | WAITING | EVERYDAY | QUEUES | IN_DJANGO | RUNNING_COSTS | RESUMING | LANES | TUNED | FEATURES
+GROUPS = {"features": FEATURES, "queues": QUEUES}
+"""Names for several rows at once."""

@@ -9,9 +9,13 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import TypeVar
 
 from handler import note
+
+T = TypeVar("T")
 
 _variant = json.loads(os.environ["BENCH_VARIANT"]) if os.environ["BENCH_VARIANT"].startswith("{") else {}
 PLAIN = _variant.get("kind") == "plain"
@@ -20,6 +24,8 @@ WAIT = _variant.get("wait_ms", 0) / 1_000
 """Seconds that an async job waits, as if for another service."""
 AUTO = _variant.get("auto", False)
 """Whether EchoMQ runs with `--concurrency auto`."""
+QUEUES = ["default", *(f"queue{number}" for number in range(1, _variant.get("queues", 1)))]
+"""The queues that the jobs go to in turn. One worker serves them all."""
 _places = asyncio.Semaphore(_variant["places"]) if "places" in _variant else None
 """Those of the service, if they are limited. A job then records its end too, as -1 minus its number."""
 
@@ -34,6 +40,11 @@ class Order:
 def order(argument: str) -> Order:
     """About as many bytes as the argument itself."""
     return Order(int(argument[:8]), argument[9:64], [1, 2, 3])
+
+
+def in_turn(tasks: Sequence[T], argument: str) -> T:
+    """The task for this job, given one task for each of `QUEUES`."""
+    return tasks[int(argument[:8]) % len(tasks)]
 
 
 def total(order: Order) -> dict[str, int]:

@@ -10,7 +10,7 @@ from typing import Any
 from cauli import Cauli
 from handler import URL, become
 
-from adapters.everyday import PLAIN, Order, atotal, order, total
+from adapters.everyday import PLAIN, QUEUES, Order, atotal, in_turn, order, total
 
 app = Cauli(redis_url=URL)
 began: list[float] = []
@@ -35,17 +35,17 @@ async def awaited(fields: dict[str, Any]) -> dict[str, int]:
     return await atotal(Order(**fields))
 
 
-task = app.task(name="task", timeout=30)(plain if PLAIN else awaited)
+tasks = [app.task(name=queue, queue=queue, timeout=30)(plain if PLAIN else awaited) for queue in QUEUES]
 
 
 def enqueue(argument: str) -> None:
-    task.delay(asdict(order(argument)))
+    in_turn(tasks, argument).delay(asdict(order(argument)))
 
 
 def enqueue_many(arguments: Sequence[str]) -> None:
-    app.enqueue_many([(task, (asdict(order(argument)),)) for argument in arguments])
+    app.enqueue_many([(in_turn(tasks, argument), (asdict(order(argument)),)) for argument in arguments])
 
 
 def work(concurrency: int) -> None:
     slots = f"--io-concurrency {concurrency} --io-threads {concurrency}" if concurrency else ""
-    become(f"cauli-worker --app {__name__}:app", slots)
+    become(f"cauli-worker --app {__name__}:app --queues {','.join(QUEUES)}", slots)

@@ -12,7 +12,7 @@ from dramatiq.results import Results
 from dramatiq.results.backends import RedisBackend
 from handler import URL, become
 
-from adapters.everyday import Order, order, total
+from adapters.everyday import QUEUES, Order, in_turn, order, total
 
 began: dict[str, float] = {}
 took: dict[str, float] = {}
@@ -32,13 +32,17 @@ broker.add_middleware(Stopwatch())
 dramatiq.set_broker(broker)
 
 
-@dramatiq.actor(time_limit=30_000, store_results=True)
 def task(fields: dict[str, Any]) -> dict[str, int]:
     return total(Order(**fields))
 
 
+actors = [
+    dramatiq.actor(task, actor_name=queue, queue_name=queue, time_limit=30_000, store_results=True) for queue in QUEUES
+]
+
+
 def enqueue(argument: str) -> None:
-    task.send(asdict(order(argument)))
+    in_turn(actors, argument).send(asdict(order(argument)))
 
 
 def work(concurrency: int) -> None:

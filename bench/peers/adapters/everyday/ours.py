@@ -9,7 +9,7 @@ from typing import Any
 
 from handler import URL, become
 
-from adapters.everyday import AUTO, PLAIN, atotal, order, total
+from adapters.everyday import AUTO, PLAIN, QUEUES, atotal, in_turn, order, total
 from echomq import EchoMQ
 
 
@@ -30,18 +30,22 @@ class AsyncStopwatch:
 
 
 mq = EchoMQ(
-    URL, wire=6 if os.environ["BENCH_WIRE"] == "6" else 4, middleware=[Stopwatch() if PLAIN else AsyncStopwatch()]
+    URL,
+    wire=6 if os.environ["BENCH_WIRE"] == "6" else 4,
+    middleware=[Stopwatch() if PLAIN else AsyncStopwatch()],
+    queues=QUEUES[1:],
 )
 task = mq.job(name="task", timeout=30)(total if PLAIN else atotal)
+tasks = [task, *(task.options(queue=queue) for queue in QUEUES[1:])]
 close = mq.close
 
 
 def enqueue(argument: str) -> None:
-    task.enqueue(order(argument))
+    in_turn(tasks, argument).enqueue(order(argument))
 
 
 def enqueue_many(arguments: Sequence[str]) -> None:
-    mq.enqueue_many([task.s(order(argument)) for argument in arguments])
+    mq.enqueue_many([in_turn(tasks, argument).s(order(argument)) for argument in arguments])
 
 
 def work(concurrency: int) -> None:
