@@ -18,6 +18,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
+from _machine import measured_on
 from _server import Client, Server
 
 from echomq import EchoMQ, Worker, admin, audit, connect, flows, jobs, lanes
@@ -216,7 +217,7 @@ def main(scale: float) -> None:
     if scale == 1:
         page = ROOT / "bench" / "README.md"
         old = page.read_text(encoding="utf-8")
-        text = "\n".join([*tables, f"Measured on {time.strftime('%Y-%m-%d')}.\n"])
+        text = "\n".join([*tables, f"{measured_on()}\n"])
         page.write_text(f"{old[: old.index(BEGIN)]}{BEGIN}\n{text}\n{old[old.index(END) :]}", encoding="utf-8")
         print("written to bench/README.md")
 

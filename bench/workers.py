@@ -22,6 +22,7 @@ from echomq import EchoMQ, Worker, admin, connect, jobs  # first, because `_serv
 from echomq.wire import Connector
 
 # isort: split
+from _machine import measured_on
 from _server import Server, new_loop
 from size import Column, spent_ms, table
 
@@ -112,7 +113,7 @@ def main(scale: float | None) -> None:
     if scale == 1:
         page = Path(__file__).with_name("README.md")
         old = page.read_text(encoding="utf-8")
-        text += f"\nMeasured on {time.strftime('%Y-%m-%d')}.\n"
+        text += f"\n{measured_on()}\n"
         page.write_text(f"{old[: old.index(BEGIN)]}{BEGIN}\n{text}\n{old[old.index(END) :]}", encoding="utf-8")
         print("written to bench/README.md")
 
