@@ -75,10 +75,10 @@ def test_own_id_is_freed_and_a_live_job_that_reuses_it_keeps_it(run_cli: Any, mq
 
 def test_filter_deletes_only_results_that_are_known_to_match(run_cli: Any, mq: EchoMQ) -> None:
     kept, plain = mq.job(name="kept", keep_info=True)(lambda who: who), mq.job(name="plain")(lambda who: who)
-    sent = [kept.enqueue("ada"), kept.enqueue("bob"), plain.enqueue("ada")]
+    sent = [kept.enqueue("ada@shop"), kept.enqueue("bob@shop"), plain.enqueue("ada@shop")]
     burst(mq)
     assert run_cli(*REMOVE, "--text", " ", "--yes").code == 2
-    assert "all other results will be kept" in run_cli(*REMOVE, "--text", "ada", "--yes").err
+    assert "all other results will be kept" in run_cli(*REMOVE, "--text", "ada@", "--yes").err
     assert [job.state() for job in sent] == ["absent", "completed", "completed"]
     run_cli(*REMOVE, "--since", "1h", "--yes")
     assert [job.state() for job in sent] == ["absent", "absent", "completed"]

@@ -85,7 +85,7 @@ def test_full_server_makes_health_exit_5_until_memory_is_freed(
         told = (health.out, first.info().why, mq.queue("default").info().why, mq.inspect.queues()[0].why)
         assert all("the server is full" in text for text in told)
         assert "stuck" not in page(mq, "The server is full.")
-        mq.inspect.jobs(text="xxx").remove()
+        mq.inspect.jobs(text="x" * 20).remove()
         assert run_cli("health", "--url", server.url).code == 0
 
 

@@ -97,7 +97,7 @@ def test_retry_revives_cancelled_children_but_not_cancelled_parents(mq: EchoMQ, 
     child.cancel()
     assert (child.retry(), top.state()) == (True, State.DEAD)
     child.cancel()
-    assert mq.inspect.jobs(state="dead", text="top").retry() == 1
+    assert mq.inspect.jobs(state="dead", text="name=top").retry() == 1
     assert "1 job retried, and 1 more in the same flows; 2 of these jobs had been cancelled" in caplog.text
     assert steps.work() == ["child", "top"]
 

@@ -47,7 +47,7 @@ def retrying_count(mq: EchoMQ) -> tuple[int, bool]:
 
 @pytest.mark.slow
 def test_search_finds_each_untracked_retrying_job_once_in_every_state(mq, queue):
-    @mq.job(name="book", lane="acme", lane_ordered=True, backoff=[3_600])
+    @mq.job(name="a.book", lane="acme", lane_ordered=True, backoff=[3_600])
     def book() -> None:
         raise OSError
 
@@ -67,7 +67,7 @@ def test_search_finds_each_untracked_retrying_job_once_in_every_state(mq, queue)
     while page.next:
         paged, page = paged + page.jobs, search.page(page.next, size=70)
     assert sorted(job.id for job in paged + page.jobs) == sorted(expected)
-    filters = ({}, {"name": "send"}, {"error": "OSError: send"}, {"lane": "acme"}, {"text": "book"}, {"since": 3_600})
+    filters = ({}, {"name": "send"}, {"error": "OSError: send"}, {"lane": "acme"}, {"text": "a.b"}, {"since": 3_600})
     assert [mq.inspect.jobs(state="retrying", **each).count() for each in filters] == [241, 40, 40, 1, 1, 241]
     assert [(group.retrying, group.at_least) for group in mq.inspect.failures()] == [(n, False) for n in (200, 40, 1)]
     assert search.cancel() == 241
