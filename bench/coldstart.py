@@ -9,6 +9,7 @@ confirmed the job. `import echomq` is timed in interpreters of its own.
 
 from __future__ import annotations
 
+import fcntl
 import os
 import statistics
 import subprocess
@@ -53,9 +54,9 @@ def cold() -> tuple[float, float]:
             [sys.executable, "first.py"], cwd=folder, env=environment(), stdout=subprocess.PIPE, check=True, timeout=60
         )
         ran, over = (float(line) - began for line in done.stdout.split())
-        socket, end = Path(folder) / "home" / "server.sock", time.monotonic() + 30
-        while socket.exists() and time.monotonic() < end:  # it goes by itself; its folder is removed after it
-            time.sleep(0.05)
+        # The idle server stops by itself, and writes to its folder until it has released this lock.
+        with (Path(folder) / "home" / "server.lock").open("rb") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
         return ran, over
 
 
