@@ -9,7 +9,6 @@ confirmed the job. `import echomq` is timed in interpreters of its own.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import statistics
 import subprocess
@@ -17,6 +16,10 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+
+from echomq.wire.embedded.folder import locate
+from echomq.wire.embedded.locks import is_held
+from echomq.wire.embedded.server_supervisor import SERVER_LOCK
 
 SRC = str(Path(__file__).resolve().parent.parent / "src")
 
@@ -55,8 +58,9 @@ def cold() -> tuple[float, float]:
         )
         ran, over = (float(line) - began for line in done.stdout.split())
         # The idle server stops by itself, and writes to its folder until it has released this lock.
-        with (Path(folder) / "home" / "server.lock").open("rb") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
+        home, end = Path(folder) / "home", time.monotonic() + 30
+        while is_held(locate(home), home / SERVER_LOCK, shared=True) and time.monotonic() < end:
+            time.sleep(0.05)
         return ran, over
 
 
