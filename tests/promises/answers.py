@@ -35,6 +35,7 @@ PROMISED = {
     "12e7b0d2": HERE / "answers-12e7b0d2.txt",
     "d13819b9": HERE / "answers-d13819b9.txt",
     "035600b4": HERE / "answers-035600b4.txt",
+    "242bd6a5": HERE / "answers-242bd6a5.txt",
 }
 """The files of answers, by the folder in `stored/` that they are about."""
 PROMPT = "$ "
