@@ -42,3 +42,19 @@ async def test_consumer_with_pump_disabled_runs_every_claimed_job(server: Server
     async with scene.consuming(concurrency=2, pump=False, lease_ms=600_000) as consumer:
         await until(lambda: consumer.idle)
         assert consumer.tally.completed == 20
+
+
+async def test_one_beat_fires_all_due_schedules_behind_an_endless_backlog_of_due_jobs(scene: ConsumerScene) -> None:
+    hour_ms, now_ms = 3_600_000, scene.raw.now_ms()
+    for n in range(250):  # more than one try fires
+        scene.recur(f"tick {n}", hour_ms, now_ms - n)
+
+    def add_due_job(_: object = None) -> None:
+        scene.schedule(1, token=False)
+
+    for _ in range(3):
+        add_due_job()
+    async with scene.consuming(promote_batch=1, beat_ms=hour_ms, on_send=add_due_job) as consumer:
+        await until(lambda: consumer.tally.completed)
+        await consumer.beat()
+        await until(lambda: not scene.raw.execute("ZCOUNT", scene.key("repeat"), 0, now_ms))

@@ -10,7 +10,7 @@ import pytest
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import mint
 from echomq.protocol.verbs import lanes
-from echomq.runtime import ConnectionFactory, Pump, StalledSweep
+from echomq.runtime import ConnectionFactory, Pump, StalledSweep, Telemetry
 from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
 from echomq.wire import aconnect
 from support.consumer_scene import ConsumerScene
@@ -27,6 +27,21 @@ async def test_beat_promotes_all_due_jobs(scene: ConsumerScene) -> None:
     await pump.stop()
     assert sorted(each.decode() for each in scene.raw.execute("ZRANGE", scene.key("pending"), 0, -1)) == due
     assert scene.raw.execute("ZRANGE", scene.key("schedule"), 0, -1) == [later.encode()]
+
+
+async def test_schedule_fires_before_a_backlog_of_due_jobs_has_been_promoted(
+    scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("echomq.runtime.standalone.pump._PROMOTING_S", 0)
+    for n in range(5):
+        scene.schedule(n, token=False)
+    scene.recur("tick", 60 * MINUTE, scene.raw.now_ms())
+    waiting_at_fire = []
+    watch = Telemetry(lambda _: waiting_at_fire.append(scene.size("schedule")))
+    pump = Pump(scene.dial, scene.queue, batch=2, watch=watch)
+    await pump.beat()
+    await pump.stop()
+    assert (waiting_at_fire, scene.size("pending")) == ([3], 6)
 
 
 async def test_beat_continues_when_due_lanes_and_jobs_exceed_one_batch(scene: ConsumerScene) -> None:

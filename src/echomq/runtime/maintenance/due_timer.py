@@ -44,6 +44,8 @@ class DueTimer:
 
         The timer ignores this time, so that the work is retried only at beats and not in a busy loop.
         """
+        self.has_fired = False
+        """Whether the last try to fire schedules advanced any, so that more of them may be due."""
         self.claimed_ms = 0
         """The server's time at the last claim."""
         self._ahead_ms = -math.inf
@@ -93,6 +95,10 @@ class DueTimer:
 
     def due(self, at: float) -> bool:
         return self.next_ms is not None and self.waiting and self.server_ms(at) >= self.next_ms
+
+    def may_fire(self, at: float) -> bool:
+        """Like `due`, for the reply to a promotion. Yielding that has begun since it was sent holds up no schedule."""
+        return self.next_ms is not None and not self.is_paused and self.server_ms(at) >= self.next_ms
 
     def fires_at(self) -> float | None:
         """Return when the timer should fire, or None if there is no due time or another consumer owns the timer."""
@@ -156,6 +162,7 @@ class DueTimer:
         """
         if moved:
             self.on_duty = True
+            self._retried_ms = None  # a due time is not stuck while its jobs are being promoted
         elif self.next_ms != for_ms:
             self.on_duty = claimed  # another consumer promoted first
 
@@ -164,6 +171,7 @@ class DueTimer:
 
         If none advances in two tries, the due time becomes `stuck_ms`, and is retried only at beats.
         """
+        self.has_fired = moved
         if moved:
             self.on_duty, self.next_ms = True, None
         elif self.next_ms == self._retried_ms:

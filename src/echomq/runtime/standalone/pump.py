@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Final
 
 from echomq.protocol.discovery import clock
 from echomq.protocol.validation import integer
@@ -17,13 +18,21 @@ from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
 from echomq.runtime.periodic_loop import BEAT_MS, Loop
 from echomq.wire import AsyncConnector
 
+_PROMOTING_S: Final = 0.1
+"""How long a backlog of due jobs is promoted before the due schedules get a turn."""
+
 
 async def advance(conn: AsyncConnector, queue: str, batch: int, schedules: ScheduleRunner) -> tuple[int, int]:
     """Promote all due jobs, `batch` per call, and fire due schedules. Return the server's time, and how many fired."""
-    while await conn.run(jobs.promote(queue, batch)) >= batch:
-        pass
-    now_ms = await conn.run(clock(queue))
-    return now_ms, await schedules.fire(conn, now_ms) + await schedules.fire_simultaneous(conn, now_ms)
+    loop, fired = asyncio.get_running_loop(), 0
+    while True:
+        fire_at = loop.time() + _PROMOTING_S
+        while (has_more := await conn.run(jobs.promote(queue, batch)) >= batch) and loop.time() < fire_at:
+            pass
+        now_ms = await conn.run(clock(queue))
+        fired += await schedules.fire(conn, now_ms) + await schedules.fire_simultaneous(conn, now_ms)
+        if not has_more:
+            return now_ms, fired
 
 
 class Pump(Loop):
