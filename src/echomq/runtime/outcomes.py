@@ -117,6 +117,8 @@ class Declined(Later):
     spacing_ms: int = 0
     """If another live worker can run the job, how much each job that already waits for it adds to the delay."""
     first_due_ms: int | None = None
+    is_spaced: bool = False
+    """Whether no worker can run the job, and `delay_ms` makes such jobs come back at a limited rate."""
 
 
 @dataclass(frozen=True, slots=True)

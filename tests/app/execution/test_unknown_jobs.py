@@ -186,6 +186,23 @@ def test_unknown_job_delay_doubles_to_a_cap_until_unknown_patience_ends() -> Non
     assert sum(waits) == 300_000
 
 
+def test_pile_of_unknown_jobs_comes_back_spaced_and_the_spacing_ends_by_itself() -> None:
+    patient = UnknownJobs(300, clock := Clock())
+    waits = [patient.wait_ms(f"JOB{number}", 1) for number in range(3_000)]
+    assert waits == [1_000] * 49 + list(range(1_000, 60_001, 20))
+    clock.now = 30
+    assert patient.wait_ms("JOB0", 2) == 30_020
+    clock.now = 60
+    assert patient.wait_ms("later", 1) == 1_000
+
+
+def test_pile_that_is_too_large_for_the_patience_is_spaced_only_in_part() -> None:
+    patient = UnknownJobs(3, Clock())
+    waits = [patient.wait_ms(f"JOB{number}", 1) for number in range(200)]
+    assert max(waits) == 3_000
+    assert [patient.is_spaced(wait_ms) for wait_ms in waits] == [True] * 134 + [False] * 66
+
+
 def test_unknown_patience_ends_after_1000_claims_regardless_of_time() -> None:
     assert UnknownJobs(300).wait_ms("JOB1", 999) is not None
     assert UnknownJobs(300).wait_ms("JOB1", 1_000) is None
@@ -224,7 +241,7 @@ def test_unknown_jobs_tracker_evicts_its_oldest_entries() -> None:
         patient.wait_ms(f"JOB{number}", 1)
     clock.now = 299.5
     assert patient.wait_ms("JOB19999", 1) == 500
-    assert patient.wait_ms("JOB0", 1) == 1_000
+    assert (patient.left_s("JOB19999"), patient.left_s("JOB0")) == (0.5, 300)
 
 
 def test_name_suggestion_lists_close_matches_or_else_all_names() -> None:

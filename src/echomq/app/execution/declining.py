@@ -111,7 +111,7 @@ class Declining:
                 "then"
             )
             log.log(level, message, subject, why, wait_ms, self._unknown_jobs.left_s(claimed.id))
-        return Declined(wait_ms, True, name, digest, 0, due_ms)
+        return Declined(wait_ms, True, name, digest, 0, due_ms, is_spaced=self._unknown_jobs.is_spaced(wait_ms))
 
     def _advise(self, name: str, lacks: Lack) -> None:
         """Log the usual remedy when no live worker can run a job. The job's stored error must keep its wording."""

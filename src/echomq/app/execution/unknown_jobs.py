@@ -17,6 +17,10 @@ from echomq.protocol.backoff import Exponential, delay_ms
 
 PATIENCE_S: Final = 300.0
 _BACKOFF: Final = Exponential(base=1_000, cap=60_000)
+_SPACING_S: Final = 0.02
+"""The time between the returns of two postponed jobs. They go before newer jobs, which a whole pile would keep out."""
+_MAX_SPACED_SHARE: Final = 0.9
+"""No delay exceeds the patience, so the jobs whose delays are above this share of it may all come back together."""
 _MAX_ATTEMPTS: Final = 1_000
 """An unknown job is marked dead after this many declines in a row.
 
@@ -38,13 +42,14 @@ def where_to_list_modules(mq: App) -> str:
 
 
 class UnknownJobs:
-    """Remembers when this worker first saw each unknown job, and how many times."""
+    """Remembers when this worker first saw each unknown job and how many times, and spaces the jobs' returns."""
 
     def __init__(self, seconds: float = PATIENCE_S, clock: Callable[[], float] = time.monotonic) -> None:
         self.seconds = seconds
         self._clock = clock
         self._seen: OrderedDict[str, tuple[float, int, int]] = OrderedDict()
         """By job id: when the job was first seen, how many times it was seen, and the token of that first claim."""
+        self._last_return_at = 0.0
 
     def is_over(self, job_id: str, attempts: int) -> bool:
         """Whether the job has been postponed for too long, assuming that no other worker has run it in the meantime."""
@@ -65,7 +70,11 @@ class UnknownJobs:
         self._seen[job_id] = (first, times + 1, token)
         if len(self._seen) > _MAX_REMEMBERED:
             self._seen.popitem(last=False)
-        return max(1, min(delay_ms(_BACKOFF, times + 1), left_ms))
+        return max(1, min(max(delay_ms(_BACKOFF, times + 1), self._reserve_return_ms()), left_ms))
+
+    def is_spaced(self, wait_ms: int) -> bool:
+        """Whether the jobs that get this delay from `wait_ms` come back at a limited rate."""
+        return wait_ms < _MAX_SPACED_SHARE * self.seconds * 1_000
 
     def forget(self, job_id: str) -> None:
         """Restart a job's time limit and backoff."""
@@ -74,6 +83,12 @@ class UnknownJobs:
     def left_s(self, job_id: str) -> float:
         """Return the seconds until the job is given up, rounded to a tenth."""
         return round(max(0, self._left_ms(job_id)) / 1_000, 1)
+
+    def _reserve_return_ms(self) -> int:
+        """Return the delay that brings a job back `_SPACING_S` after the previous one, but within the patience."""
+        now = self._clock()
+        self._last_return_at = min(max(self._last_return_at, now) + _SPACING_S, now + self.seconds)
+        return round((self._last_return_at - now) * 1_000)
 
     def _left_ms(self, job_id: str) -> int:
         seen = self._seen.get(job_id)

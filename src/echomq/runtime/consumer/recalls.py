@@ -32,6 +32,13 @@ class Recalls:
         """The lists that may have jobs for this worker, each with the time after which it is dropped if empty."""
         self._were_empty = False
         """Whether the last recall has emptied the lists."""
+        self._watched_with: tuple[int, object] | None = None
+        """The worker's abilities when it last read the names of the lists."""
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether an import or a job process may have made the worker able to run the jobs of more lists."""
+        return self._watched_with != self._abilities()
 
     def watch(self, list_name: str) -> None:
         """Begin to recall a list's jobs, if this worker can run them."""
@@ -43,13 +50,14 @@ class Recalls:
             self._wake()
 
     def watch_existing(self, conn: AsyncConnector) -> None:
-        """Watch the lists that were announced before the consumer started. Call this before its first claim."""
+        """Watch the lists that were announced earlier. Call this before the first claim, and when `is_outdated`."""
 
         def on_reply(reply: asyncio.Future[tuple[str, ...]]) -> None:
             if not reply.cancelled() and reply.exception() is None:
                 for list_name in reply.result():
                     self.watch(list_name)
 
+        self._watched_with = self._abilities()
         if isinstance(self._worker, DeclaringWorker):
             with suppress(EchoMQError):  # the jobs still become pending when they are due
                 conn.submit(declined.lists(self._queue)).add_done_callback(on_reply)
@@ -77,6 +85,12 @@ class Recalls:
             self.lists = {list_name: until for list_name, until in self.lists.items() if until > sent_at}
         elif not is_held:
             self._wake()  # go on even if the claim falls short, as it does when the recalled jobs' lanes are full
+
+    def _abilities(self) -> tuple[int, object] | None:
+        """Return a value that changes when the worker imports a job, or when the jobs that it cannot run change."""
+        if not isinstance(worker := self._worker, DeclaringWorker):
+            return None
+        return len(worker.imported()), worker.load_report().get("cannot_run")
 
     def _can_run(self, list_name: str) -> bool:
         (name, digests), worker = declined.parse_list_name(list_name), self._worker
