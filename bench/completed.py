@@ -174,7 +174,7 @@ def walk(mq: EchoMQ, place: str) -> Iterator[object]:
 
 
 def trim(mq: EchoMQ) -> Iterator[None]:
-    while mq.run(admin.retention_step("default", after="", budget=DELETE_STEP))[2]:
+    while mq.run(admin.retention_step("default", after="", budget=DELETE_STEP)).trimmed:
         yield
 
 

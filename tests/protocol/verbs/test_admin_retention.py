@@ -88,6 +88,61 @@ def test_chosen_jobs_are_spared_if_they_were_retried_or_the_limit_was_raised(sce
     assert scene.run(metrics.state(scene.queue, ids[1])) is State.PENDING
 
 
+def owe_callback(scene: Scene, job_id: str, ago_ms: int) -> None:
+    died(scene, job_id, ago_ms)
+    died_ms = scene.row(job_id)[b"died_ms"].decode()
+    scene.execute("RPUSH", scene.keys.owed, f'{job_id}\x001\x001\x000\x00{died_ms}\x001\x00e{{"v":1,"job":"work"}}')
+
+
+def step_sparing(scene: Scene, **options: Any) -> admin.RetentionStep:
+    return scene.run(admin.retention_step(scene.queue, **{"after": "", "budget": 100} | options, spares_owed=True))
+
+
+@pytest.mark.parametrize(("most", "age_ms"), [(0, None), (None, HOUR)])
+def test_jobs_that_died_since_the_first_owed_callback_are_spared_on_request(
+    scene: Scene, most: int | None, age_ms: int | None
+) -> None:
+    later, owed, earlier = make_dead(scene, 3)
+    died(scene, earlier, 4 * HOUR)
+    owe_callback(scene, owed, 3 * HOUR)
+    died(scene, later, 2 * HOUR)
+    keep(scene, most, age_ms)
+    assert step_sparing(scene).has_spared
+    assert dead_ids(scene) == [later, owed]
+    assert apply(scene) == 2
+
+
+def test_owed_callback_holds_up_no_purge_if_its_job_is_within_the_limits(scene: Scene) -> None:
+    earlier, owed = make_dead(scene, 2)
+    died(scene, earlier, 2 * HOUR)
+    owe_callback(scene, owed, 0)
+    keep(scene, 1, HOUR)
+    assert not step_sparing(scene).has_spared
+    assert dead_ids(scene) == [owed]
+
+
+def test_chosen_job_is_spared_if_it_has_died_again_and_is_owed_a_callback(scene: Scene) -> None:
+    ids = make_dead(scene, 3)
+    for job_id in ids:
+        died(scene, job_id, HOUR)
+    scene.execute("HSET", scene.keys.job(ids[1]), "payload", '{"v":1,"job":"work"}')
+    keep(scene, 0, None)
+    chosen = step_sparing(scene, budget=1).chosen
+    scene.run(admin.reprocess_job(scene.queue, ids[1]))
+    scene.run(admin.cancel_job(scene.queue, ids[1]))
+    step_sparing(scene, chosen=chosen)
+    assert dead_ids(scene) == [ids[1]]
+
+
+def test_malformed_entry_of_owed_spares_all_jobs_while_it_is_first(scene: Scene) -> None:
+    make_dead(scene, 2)
+    keep(scene, 0, None)
+    scene.execute("RPUSH", scene.keys.owed, "malformed")
+    assert step_sparing(scene).purged == 0
+    scene.execute("DEL", scene.keys.owed)
+    assert step_sparing(scene).purged == 2
+
+
 @pytest.mark.parametrize("budget", [1, 2, 3, 100])
 def test_dead_age_ms_purges_by_time_of_death_regardless_of_id(scene: Scene, budget: int) -> None:
     ids = make_dead(scene, 9)

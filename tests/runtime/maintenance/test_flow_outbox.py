@@ -128,6 +128,23 @@ async def test_deliver_drains_an_outbox_larger_than_one_batch(scene: ConsumerSce
     assert other.row(parent)["state"] == "pending"
 
 
+async def test_paused_delivery_continues_its_pass_and_tries_a_refused_notice_once(
+    scene: ConsumerScene, other: ConsumerScene
+) -> None:
+    parent, refused = await flow(scene, other, children=9), await flow(scene, other, children=3)
+    other.raw.execute("SET", other.key(f"job:{refused}:processed"), "no hash, so every signal is refused")
+    async with aconnect(scene.server.url) as conn:
+        claims = await conn.run(jobs.claim_many(scene.queue, 12))
+        await conn.run(jobs.complete_many(scene.queue, [(job.id, job.attempts) for job in reversed(claims.jobs)]))
+        box = ParentNotices(scene.queue, batch=3)
+        scene.raw.execute("CONFIG", "RESETSTAT")
+        assert [await box.deliver(conn, lambda: True) for _ in range(5)] == [0, 3, 3, 3, 0]
+        assert b"errorstat_WRONGTYPE:count=3\r" in scene.raw.execute("INFO", "errorstats")
+        assert other.row(parent)["state"] == "pending"
+        other.raw.execute("DEL", other.key(f"job:{refused}:processed"))
+        assert await box.deliver(conn) == 3
+
+
 async def test_refused_notice_stays_in_the_outbox_without_blocking_others(
     scene: ConsumerScene, other: ConsumerScene, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from enum import StrEnum
-from typing import Final, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
 from echomq.identity.text import cut_to
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import repeat_if_moved
+from echomq.protocol.composition import mapped
 from echomq.protocol.errors import InvalidInputError, StateError, as_cancellation
 from echomq.protocol.keys import keys
 from echomq.protocol.limits import MAX_LOG_LINE, MAX_LOG_LINES, MAX_TEXT
@@ -30,8 +31,6 @@ from echomq.protocol.validation import (
 )
 from echomq.protocol.verbs.flow_notices import deliver_outbox
 from echomq.protocol.verbs.flows import finish_interrupted
-
-T = TypeVar("T")
 
 __all__ = [
     "KEEP_LINES",
@@ -157,9 +156,24 @@ def set_completed_max(queue: str, n: int | None) -> Call[None]:
     return _set(queue, "set retention", completed_max=None if n is None else integer("keep_completed", n, least=0))
 
 
-def _decode_retention(reply: Reply) -> tuple[int, str, int, list[Arg]]:
-    purged, after, trimmed, chosen = as_list(reply)
-    return as_int(purged), as_text(after), as_int(trimmed), [as_bytes(job_id) for job_id in as_list(chosen)]
+class RetentionStep(NamedTuple):
+    """The reply to `retention_step`."""
+
+    purged: int
+    after: str
+    """The value of `after` for the next step, or "" at the end of the dead jobs."""
+    trimmed: int
+    """How many entries were removed from the list of completed jobs."""
+    has_spared: bool
+    """Whether `spares_owed` may have kept jobs beyond a limit."""
+    chosen: Sequence[Arg]
+    """The ids of the next jobs to delete. Passing them to the next step saves it the search for them."""
+
+
+def _decode_retention(reply: Reply) -> RetentionStep:
+    purged, after, trimmed, has_spared, chosen = as_list(reply)
+    ids = [as_bytes(job_id) for job_id in as_list(chosen)]
+    return RetentionStep(as_int(purged), as_text(after), as_int(trimmed), as_flag(has_spared), ids)
 
 
 def retain(queue: str, *, after: str = "", budget: int = DELETE_STEP) -> Call[tuple[int, str]]:
@@ -167,23 +181,19 @@ def retain(queue: str, *, after: str = "", budget: int = DELETE_STEP) -> Call[tu
 
     Return how many were deleted, and the value of `after` for the next call, or "" if done.
     """
-    return _retain(queue, after, budget, (), lambda reply: _decode_retention(reply)[:2])
+    return mapped(retention_step(queue, after=after, budget=budget), lambda step: (step.purged, step.after))
 
 
 def retention_step(
-    queue: str, *, after: str, budget: int, chosen: Sequence[Arg] = ()
-) -> Call[tuple[int, str, int, list[Arg]]]:
-    """Like `retain`, but also return how many entries were removed from the list of completed jobs, and `chosen`.
+    queue: str, *, after: str, budget: int, chosen: Sequence[Arg] = (), spares_owed: bool = False
+) -> Call[RetentionStep]:
+    """Like `retain`, but with a fuller reply.
 
-    Those are the ids of the next jobs to delete. Passing them to the next step saves it the search for them.
+    `spares_owed` keeps the jobs that died since the oldest one whose callback has yet to be enqueued.
     """
-    return _retain(queue, after, budget, chosen, _decode_retention)
-
-
-def _retain(queue: str, after: str, budget: int, chosen: Sequence[Arg], decode: Callable[[Reply], T]) -> Call[T]:
     k = keys(queue)
-    args = (after and check_job(after), integer("budget", budget, least=1, most=10_000), *chosen)
-    return Call("retain", (k.dead, k.meta), args, decode, _TRIM_DEAD, subject=queue)
+    args = (after and check_job(after), integer("budget", budget, least=1, most=10_000), int(spares_owed), *chosen)
+    return Call("retain", (k.dead, k.meta), args, _decode_retention, _TRIM_DEAD, subject=queue)
 
 
 def drain(queue: str, *, scheduled: bool = False, budget: int = DELETE_STEP) -> Plan[int]:

@@ -38,17 +38,22 @@ class Delivery:
         """The number of malformed entries set aside."""
         self._queues_with_new_notices: set[str] = set()
         """The queues in which a delivered notice killed a parent, which then added notices to that queue's outbox."""
+        self._tried: set[bytes] = set()
+        """The entries that a server has refused during a paused pass, which the rest of that pass skips."""
         self._refusal: ServerError | None = None
         self._failure: EchoMQError | None = None
 
-    def plan(self, join: Callable[[Iterable[Plan[bool]]], Plan[list[bool]]]) -> Plan[ServerError | None]:
+    def plan(
+        self, join: Callable[[Iterable[Plan[bool]]], Plan[list[bool]]], should_pause: Callable[[], bool] = lambda: False
+    ) -> Plan[ServerError | None]:
         """Try once to deliver each notice in the outbox. Return the first refusal by a server, or None.
 
         Notices are delivered in rounds of one batch each, and a connection error is raised at the end of its round.
-        `join` is the function that runs a round's deliveries: `together` or `in_turn`.
+        `join` is the function that runs a round's deliveries: `together` or `in_turn`. If `should_pause` returns True
+        between two rounds, the plan ends, and the next one continues the pass.
         """
         self._refusal = self._failure = None
-        stuck: set[bytes] = set()
+        stuck, self._tried = self._tried, set[bytes]()
         while True:
             limit = self._batch + min(self.stuck, _MAX_STUCK)
             entries: tuple[bytes, ...] = yield flows.outbox(self._queue, limit=limit)
@@ -59,6 +64,9 @@ class Delivery:
             stuck.update(entry for entry, is_gone in zip(fresh, gone, strict=True) if not is_gone)
             self.stuck = len(entries) - sum(gone)
             if len(entries) < limit or not fresh:
+                break
+            if should_pause():
+                self._tried = stuck
                 break
         # A delivered notice may have killed a parent that has several parents of its own. That death adds a notice for
         # each of them, but the reply holds only one, so also deliver the rest of the outbox of that parent's queue.

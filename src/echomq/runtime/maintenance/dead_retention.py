@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from echomq.identity.text import counted
@@ -27,7 +28,14 @@ class Retention:
     def __init__(self, queue: str, *, budget: int = DELETE_STEP) -> None:
         self._queue = check_queue(queue)
         self._budget = budget
+        self.spares_owed = False
+        """Whether to keep the dead jobs whose rows may be needed for callbacks that have yet to be enqueued."""
+        self.has_spared = False
+        """Whether the last step may have kept such jobs beyond a limit."""
         self._after = ""
+        self._chosen: Sequence[Arg] = ()
+        self._purged = self._empty_steps = 0
+        """The counts of the pass in progress."""
         self._warned_at = 0
 
     async def warn_of_pile(self, conn: AsyncConnector) -> None:
@@ -39,20 +47,29 @@ class Retention:
             self._warned_at = dead
             log.warning("queue %s: %s", self._queue, queue_view.dead_warning(self._queue, dead))
 
-    async def apply(self, conn: AsyncConnector) -> int:
-        """Run one pass, and return how many jobs were purged."""
+    async def apply(self, conn: AsyncConnector, should_pause: Callable[[], bool] = lambda: False) -> int:
+        """Run one pass, and return how many jobs this call purged. After a pause, the next call continues the pass."""
         after, self._after = self._after, ""
-        total = empty_steps = 0
-        chosen: list[Arg] = []
-        while empty_steps < _MAX_EMPTY_STEPS:
-            step = admin.retention_step(self._queue, after=after, budget=self._budget, chosen=chosen)
-            purged, after, trimmed, chosen = await conn.run(step)
+        chosen, self._chosen = self._chosen, ()
+        total = 0
+        while self._empty_steps < _MAX_EMPTY_STEPS:
+            call = admin.retention_step(
+                self._queue, after=after, budget=self._budget, chosen=chosen, spares_owed=self.spares_owed
+            )
+            had_spared = self.has_spared
+            purged, after, trimmed, self.has_spared, chosen = await conn.run(call)
             total += purged
-            if purged == trimmed == 0:
-                empty_steps += 1
+            self._purged += purged
+            if had_spared and not self.has_spared:
+                after = ""  # the scan may have passed jobs that are no longer spared
+            elif purged == trimmed == 0:
+                self._empty_steps += 1
                 if not after:
                     break
-        self._after = after
-        if total:
-            log.info("queue %s: deleted %s past the retention limit", self._queue, counted(total, "dead job"))
+            if should_pause():
+                self._after, self._chosen = after, chosen
+                return total
+        if self._purged:
+            log.info("queue %s: deleted %s past the retention limit", self._queue, counted(self._purged, "dead job"))
+        self._after, self._purged, self._empty_steps = after, 0, 0
         return total

@@ -6,6 +6,7 @@ The delivery itself is in `protocol/verbs/flow_notices.py`. The outbox in a user
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from echomq.protocol.composition import together
@@ -28,10 +29,10 @@ class ParentNotices(Delivery):
         self._parent_deaths = parent_deaths
         self._logged: set[bytes] = set()
 
-    async def deliver(self, conn: AsyncConnector) -> int:
+    async def deliver(self, conn: AsyncConnector, should_pause: Callable[[], bool] = lambda: False) -> int:
         """Deliver the pending parent notices in batches, and return how many. Raises if a server is unreachable."""
         before = self.delivered
-        await conn.run(self.plan(together))
+        await conn.run(self.plan(together, should_pause))
         if self._parent_deaths is not None:
             await self._parent_deaths.report(conn)
         return self.delivered - before

@@ -4,6 +4,7 @@ import asyncio
 
 from echomq import Failure, Success
 from echomq.errors import JobCancelled, JobFailed
+from echomq.protocol.keys import keys
 from support.faults.scenarios import scenario, variants
 
 
@@ -50,6 +51,30 @@ def on_dead_of_cancelled(world):
     job = world.without_faults(send)
     world.retry(lambda app: app.mq.cancel(job.id))
     world.expect("clean up x", dead=1)
+
+
+@scenario
+def on_dead_beyond_keep_dead(world):
+    """The sender doesn't know the callback, so only the dead job's row has the arguments."""
+
+    @world.job()
+    async def refund(outcome: Failure) -> None:
+        world.record("refund")
+        world.check(outcome.args, "the callback has no arguments")
+
+    def send_and_cancel(app):
+        app.mq.queue("a").set(keep_dead=0)
+        app.mq.remote("charge", queue="a").enqueue("x").cancel()
+
+    world.skip_fallbacks()
+    world.without_faults(send_and_cancel)
+
+    @world.job(on_dead="refund")
+    async def charge(order: str) -> None: ...
+
+    world.start_workers()
+    world.until(lambda: not world.raw.execute("ZCARD", keys("a").dead), "the dead job was kept", every_s=1)
+    world.expect("refund")
 
 
 @scenario
