@@ -1,4 +1,4 @@
-"""The fixed part of the fault sweep that CI runs, and the sweep's own rules. `make faults` runs all of it."""
+"""The fixed part of the fault sweep that CI runs, the sweep's own rules, and the table of duties and loads."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ from support.faults.accepted import ACCEPTED, AFTER_FALLBACK, Accepted, AfterFal
 from support.faults.records import Command, Fault, Injection, Outcome, Problem, Request
 from support.faults.simulator import start_simulator
 from support.faults.sweep import Sweep, replay_command
+from support.faults.timeliness.loads import LOADS
 from support.requirements import require_linux
 from support.servers import Kind, find_binary
 
 IN_CI = ("plain", "callback_across_no_result", "chain_tail_across")
-"""With the other tests of this file, these must stay within one processor minute."""
+"""With the other tests of the sweep, these must stay within one processor minute."""
 BEFORE_A_RELEASE = ("delayed_and_awaited", "ordered_lane", "retry_dead", "on_failure_and_dead")
 FALLBACKS_IN_CI = {
     "steps_fit_together": [Fault.FALL_BACK_1],
@@ -61,6 +62,13 @@ def test_scenario_has_an_allowed_outcome_when_the_server_falls_back(simulator, s
     sweep = Sweep([simulator])
     sweep.run_fallbacks(Request(scenario, replicas=replicas), FALLBACKS_IN_CI[scenario])
     assert (sweep.failed_runs, sweep.runs > 1) == (0, True)
+
+
+@pytest.mark.extra
+@pytest.mark.deadline(120)
+@pytest.mark.parametrize("load", LOADS)
+def test_every_duty_is_on_time(simulator, load):
+    assert simulator.run(Request(load)).problems == ()
 
 
 @pytest.mark.extra

@@ -13,6 +13,7 @@ from dataclasses import replace
 from support.faults.records import Request
 from support.faults.simulator import Simulator, start_simulator
 from support.faults.sweep import KILLS, Sweep
+from support.faults.timeliness.loads import LOADS
 from support.requirements import find_compiler
 
 
@@ -76,7 +77,7 @@ def main() -> bool:
         cores = [None] if options.replay else sorted(os.sched_getaffinity(0))
         simulators = [stack.enter_context(start_simulator(core)) for core in cores]
         known = simulators[0].scenarios
-        if unknown := [name for name in options.only or () if name not in known]:
+        if unknown := [name for name in options.only or () if name not in known and name not in LOADS]:
             parser.error(f"there is no scenario {unknown[0]!r}. There are: {', '.join(known)}")
         requests = [Request(name, seed=options.seed, wide=options.wide) for name in options.only or known]
         if options.replay:

@@ -9,6 +9,7 @@ import queue
 import signal
 import sys
 import traceback
+from functools import partial
 from multiprocessing.connection import Connection
 from types import ModuleType
 
@@ -45,10 +46,13 @@ def main(socket_path: str, parent: Connection) -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # Ctrl-C ends a run at once, whichever thread has the turn
     _load_echomq(socket_path)
     from support.faults.scenarios import load_scenarios
+    from support.faults.timeliness.loads import LOADS
+    from support.faults.timeliness.scenario import check_duties
     from support.faults.world import run
 
     scenarios = load_scenarios()
     parent.send(list(scenarios))
+    scenarios |= {name: partial(check_duties, load) for name, load in LOADS.items()}  # these are not swept
     while True:
         try:
             request = parent.recv()

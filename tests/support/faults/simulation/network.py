@@ -88,6 +88,7 @@ class Network:
         self._random = random.Random(request.seed) if request.seed else None
         self._links: list[Link] = []
         self._count = 0
+        self._worker_latency_s = _LATENCY_S
         self._cut_off_until: dict[Process, float] = {}
 
     def _begin_survey(self) -> None:
@@ -95,12 +96,18 @@ class Network:
         if not (request.injection or self.to_inject):
             self.survey = Survey(self.server.client, wide=request.wide, after_fault=bool(request.first))
 
+    def move_workers_away(self, round_trip_ms: float) -> None:
+        """Put the workers' new connections at a distance from the server. Such a run lists no faults to try."""
+        self._worker_latency_s, self.survey = round_trip_ms / 2_000, None
+
     def trace(self, template: str, *values: object) -> None:
         if self._verbose:
             print(f"{scheduler.now():10.6f}", template % values, flush=True)
 
     def accept(self, client: Socket) -> Link:
-        latency_s = _LATENCY_AFTER_FAILOVER_S if self.replica and not self.replica.is_behind else _LATENCY_S
+        latency_s = self._worker_latency_s if scheduler.current_process().name.startswith("worker") else _LATENCY_S
+        if self.replica and not self.replica.is_behind:
+            latency_s = _LATENCY_AFTER_FAILOVER_S
         link = Link(self, client, self._random.choice(_SEEDED_LATENCIES_S) if self._random else latency_s)
         self._links.append(link)
         if scheduler.now() < self._cut_off_until.get(link.process, 0):
