@@ -32,7 +32,7 @@ class Retention:
         """Whether to keep the dead jobs whose rows may be needed for callbacks that have yet to be enqueued."""
         self.has_spared = False
         """Whether the last step may have kept such jobs beyond a limit."""
-        self._after = ""
+        self._after: str = ""
         self._chosen: Sequence[Arg] = ()
         self._purged = self._empty_steps = 0
         """The counts of the pass in progress."""
