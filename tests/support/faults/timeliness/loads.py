@@ -139,7 +139,7 @@ LOADS = {
     "under_paused_stream": Load(paused_stream, 10, is_bundled=True),
     "under_burst": Load(burst, 40, bounds_s={"plain interval": 2, **_BEHIND_DUE_JOBS}),
     "under_retries": Load(retries, 40, is_bundled=True, bounds_s={NEW_JOB: 40}),
-    "under_unknown_jobs": Load(unknown, 0.5),
+    "under_unknown_jobs": Load(unknown, 0.5, bounds_s={"delay": 0.6}),
     "under_unknown_jobs_far_away": Load(unknown, 10, bounds_s={NEW_JOB: 3}),
     "under_unknown_jobs_with_two_workers": Load(partial(unknown, count=2_000), 2, workers=2, is_bundled=True),
     "under_purge": Load(dead_jobs, 40, bounds_s=_BEHIND_OWED),

@@ -19,6 +19,8 @@ BOUND_S = 1.5
 """A beat, and several round trips."""
 
 _POLL_S = 0.1
+_APART_S = 0.8
+"""Less than a beat, so that a duty's probes come due at different times between two beats."""
 
 
 @dataclass(frozen=True)
@@ -37,22 +39,22 @@ class Trial:
 
 @dataclass(frozen=True)
 class Timed:
-    """`send(app, probe)` is called once a second, and must make its probe run a second later."""
+    """`send(app, probe)` is called several times, and must make its probe run a second later."""
 
     send: Callable[[Any, str], Awaitable[object]]
     times: int = 3
     bound_s: float = BOUND_S
 
     async def measure(self, trial: Trial, name: str, bound_s: float) -> float:
-        async def lateness(due_s: int) -> float:
-            probe, due = f"{name} {due_s}", trial.began + due_s
+        async def lateness(due_s: float) -> float:
+            probe, due = f"{name} {due_s:g}", trial.began + due_s
             await trial.sleep_until(due_s - 1)
             await self.send(trial.app, probe)
             while not trial.done[probe] and time.time() <= due + bound_s + 1:
                 await asyncio.sleep(_POLL_S)
             return min(trial.done[probe], default=time.time()) - due
 
-        return max(await asyncio.gather(*(lateness(LAST_DUE_S - n) for n in range(self.times))))
+        return max(await asyncio.gather(*(lateness(LAST_DUE_S - n * _APART_S) for n in range(self.times))))
 
 
 @dataclass(frozen=True)
