@@ -14,9 +14,10 @@ import pytest
 
 from echomq import metrics
 from echomq.protocol.call import Call, Reply
-from echomq.protocol.errors import DisconnectedError, EchoMQError, ServerError
+from echomq.protocol.errors import ConnectError, DisconnectedError, EchoMQError, ServerError
 from echomq.wire import Connector, connect
 from echomq.wire.connector_options import ConnectorOptions
+from echomq.wire.connectors.blocking_connection import AwaitedReply
 from echomq.wire.resp import raw
 from support.own_scripts import count
 from support.proxy import Proxy
@@ -202,6 +203,45 @@ def test_sender_interrupted_while_it_reconnects_leaves_the_reads_and_unsent_writ
             interrupted.set()
             value, counts, written = reading[0].result()
     assert (value, counts.pending, written) == (None, 0, 1)
+
+
+@pytest.mark.parametrize(("tries_in_backlog", "can_reconnect"), [(1, True), (3, True), (3, False)])
+def test_bulk_send_keeps_the_results_that_it_had_when_its_sender_was_interrupted(
+    start_server, queue, monkeypatch, tries_in_backlog, can_reconnect
+):
+    monkeypatch.setattr("echomq.wire.connectors.blocking_connector._TRIES_IN_BACKLOG", tries_in_backlog)
+    server, key = start_server(), f"emq:{{{queue}}}:n"
+    with (
+        signal_handler(raise_handler_error) as ring,
+        ThreadPoolExecutor(3) as pool,
+        server.client() as client,
+        connect(server.url, call_timeout=NEVER_S, lease_node=False) as conn,
+    ):
+
+        def ring_after_the_first_reply():
+            wait_until(lambda: len(conn._backlog) == 2, what="the main thread's call waits")
+            client.execute("LPUSH", f"emq:{{{queue}}}:wake", "1")
+            wait_until(first_call.waiter.done)
+            client.execute("CONFIG", "SET", "requirepass", "" if can_reconnect else "secret")
+            ring()
+
+        pool.submit(conn.run, pop(queue), timeout=None)
+        parked(server)
+        bulk = pool.submit(conn.run_many, [raw("INCR", key), pop(queue, "never"), raw("GET", key)])
+        wait_until(lambda: conn._backlog, what="the bulk send waits")
+        first_call = conn._backlog[0][0][0]
+        pool.submit(ring_after_the_first_reply)
+        with pytest.raises(HandlerError):
+            conn.run(echo("main"))  # the last in the backlog gets the lock next
+        written, popped, read = bulk.result()
+        client.execute("CONFIG", "SET", "requirepass", "")
+        assert (written, type(popped), client.execute("GETDEL", key)) == (1, DisconnectedError, b"1")
+        assert read == b"1" if can_reconnect else isinstance(read, ConnectError)
+
+
+def test_call_without_a_result_holds_an_error_and_no_private_value():
+    reply = AwaitedReply()
+    assert (reply.done(), type(reply.value), reply.value.sent) == (False, DisconnectedError, True)
 
 
 def test_a_signal_handler_may_call_while_its_thread_waits_for_the_connection(server: Server, queue: str) -> None:
