@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -17,7 +18,7 @@ from echomq.identity import mint
 from echomq.protocol.cluster_nodes import IS_CLUSTER
 from echomq.protocol.stored_schedules import SchedulePlace, is_marked
 from echomq.wire import AsyncConnector, Connector, ConnectorOptions
-from echomq.wire.connectors import async_reconnect, blocking_connection
+from echomq.wire.connectors import async_connection, async_reconnect, blocking_connection
 from support.own_scripts import count
 from support.proxy import Proxy
 from support.servers import Server
@@ -84,3 +85,16 @@ async def test_write_on_a_long_idle_connection_runs_exactly_once(
                 proxy.forget()
             await asyncio.sleep(0.15)  # the rest is what is tested; a longer one does as well
             assert sorted(await asyncio.gather(run(count(queue)), run(count(queue)))) == [2, 3]
+
+
+async def test_write_after_a_freeze_follows_a_ping_although_the_monotonic_clock_stood_still(
+    server, queue, kind, monkeypatch
+):
+    ping_after(600, monkeypatch)
+    with Proxy(server) as proxy:
+        async with running(kind, proxy.url, connect_timeout=1, patience=30) as run:
+            assert await run(count(queue)) == 1
+            proxy.forget()
+            for module in (async_connection, blocking_connection):
+                monkeypatch.setattr(module, "wall_time", lambda: time.time() + 3_600)
+            assert await run(count(queue)) == 2

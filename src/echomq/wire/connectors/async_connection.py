@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractContextManager, suppress
 from time import monotonic
+from time import time as wall_time
 from typing import Any, Final, Protocol, TypeAlias, TypeVar, cast
 
 from echomq.protocol.call import Call, Reply
@@ -69,6 +70,7 @@ class AsyncConnection(asyncio.Protocol):
         """The calls that were sent but had no reply when the connection ended."""
         self._handshake_done = False
         self._last_activity_at = 0.0
+        self._last_reply_wall = 0.0
         self._unwritten = 0
         self.paused = False
         self.gone: asyncio.Future[None] = self._loop.create_future()
@@ -233,7 +235,7 @@ class AsyncConnection(asyncio.Protocol):
             for push in pushes:
                 self._owner.on_push(push)
         else:
-            self._last_activity_at = monotonic()
+            self._last_activity_at, self._last_reply_wall = monotonic(), wall_time()
         if pipeline.broken:
             self.drop(pipeline.broken)
         elif not pipeline.sent and (pipeline.to_resend or pipeline.full):
@@ -246,6 +248,10 @@ class AsyncConnection(asyncio.Protocol):
             if 0 < self._unwritten < before:
                 self._last_activity_at = monotonic()
         return monotonic() - self._last_activity_at
+
+    def idle_s(self) -> float:
+        """Like `silent_s`, but include any time that the process was frozen, which the monotonic clock may omit."""
+        return max(self.silent_s(), wall_time() - self._last_reply_wall)
 
     def pause_writing(self) -> None:
         self._unwritten = 0 if self._transport is None else self._transport.get_write_buffer_size()

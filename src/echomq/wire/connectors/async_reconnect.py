@@ -159,7 +159,7 @@ class Reconnector:
             connection.drop("the address has a new primary")
         elif self._pinging:
             return
-        elif connection.silent_s() > IDLE_S and 0 < len(self._unsent) == len(self._calls()):
+        elif connection.idle_s() > IDLE_S and 0 < len(self._unsent) == len(self._calls()):
             self._ping_first(connection)
         elif not connection.paused:
             connection.write(self._unsent)
