@@ -1,4 +1,4 @@
-"""Ends a job's forked child if the child returns into the worker's code.
+"""Protects against a job's fork: the child must not continue as a worker, or inherit locked standard streams.
 
 A forked child normally does its work and exits, as with `multiprocessing` and `subprocess`. If it returns or raises
 from the job's function, or continues the event loop, it would be a second worker on the same sockets, signals and
@@ -8,8 +8,10 @@ epoll.
 from __future__ import annotations
 
 import asyncio
+import io
 import os
 import select
+import sys
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -57,6 +59,8 @@ def end_copy() -> NoReturn:
 def _after_fork_in_child() -> None:
     global forks
     forks += 1
+    if _loops:
+        _reset_standard_streams()
     for loop, thread in tuple(_loops.values()):
         if thread != threading.get_ident() or loop.is_closed():
             continue  # only an open loop in the thread that forked can run in the child
@@ -67,6 +71,22 @@ def _after_fork_in_child() -> None:
         else:
             _replace_epoll(loop)
     _loops.clear()
+
+
+def _reset_standard_streams() -> None:
+    """In a forked child, give the buffers of stdout and stderr new locks, and drop the worker's unwritten output.
+
+    If another thread was writing at the fork, nobody would release its lock. The child would then hang at its first
+    write, or when `multiprocessing` flushes the streams at exit.
+
+    This relies on CPython, where initialising a buffer again replaces its lock, and log handlers keep their stream.
+    Remove it once every supported Python resets these locks itself: https://github.com/python/cpython/issues/84579.
+    """
+    for stream in (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__):
+        with suppress(Exception):  # the stream may be missing, detached or the app's own wrapper
+            buffer: object = getattr(stream, "buffer", None)
+            if type(buffer) is io.BufferedWriter and not buffer.closed:
+                io.BufferedWriter.__init__(buffer, buffer.raw)
 
 
 def _replace_epoll(loop: asyncio.AbstractEventLoop) -> None:

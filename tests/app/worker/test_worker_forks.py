@@ -173,3 +173,52 @@ def test_forked_child_that_exits_by_itself_triggers_no_warning(
         assert program.log == ""
     finally:
         program.close()
+
+
+LOCKED_STREAM = """
+import logging, os, signal, sys, threading, warnings, echomq
+
+warnings.simplefilter("ignore")  # Python warns of a fork in a process with threads
+name, process = sys.argv[1], os.getpid()
+stream, is_locked, has_forked = getattr(sys, name), threading.Event(), threading.Event()
+log = logging.getLogger("app")
+log.addHandler(logging.StreamHandler(stream))
+
+def write_slowly(data, write=stream.buffer.raw.write):
+    if os.getpid() == process:
+        is_locked.set()
+        has_forked.wait()
+    return write(data)
+
+def child():
+    signal.alarm(30)  # ends a child that hangs
+    print("child prints", file=stream)
+    log.warning("child logs")
+
+mq = echomq.EchoMQ()
+
+@mq.job(name="hold")
+def hold():
+    stream.buffer.raw.write = write_slowly
+    print("worker prints", file=stream, flush=True)
+
+@mq.job(name="fork")
+def fork():
+    is_locked.wait()
+    if (pid := os.fork()) == 0:
+        child()
+        os._exit(0)
+    os.waitpid(pid, 0)
+    has_forked.set()
+
+hold.enqueue(), fork.enqueue()
+echomq.Worker(mq, burst=True, concurrency=2).run()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stream", ["stdout", "stderr"])
+def test_forked_child_can_write_to_a_stream_that_another_job_had_locked(server, stream):
+    done = python("-c", LOCKED_STREAM, stream, ECHOMQ_URL=server.url, PYTHONUNBUFFERED="")
+    lines = [line for line in getattr(done, stream).splitlines() if line.startswith(("child ", "worker "))]
+    assert lines == ["child prints", "child logs", "worker prints"], done.stderr
