@@ -2,6 +2,7 @@
 
 import json
 import sys
+from importlib.machinery import ModuleSpec
 from importlib.util import LazyLoader, module_from_spec, spec_from_file_location
 from types import ModuleType, SimpleNamespace
 from unittest.mock import MagicMock
@@ -39,6 +40,7 @@ STUBS = {
     "namespace": SimpleNamespace,
     "mock": lambda: MagicMock(__file__=MagicMock()),
     "empty module": lambda: ModuleType("stub"),
+    "module that another thread is importing": lambda: module_from_spec(ModuleSpec("stub", None)),
     "none": lambda: None,
     "dict": dict,
     "broken": Broken,
@@ -55,6 +57,10 @@ def total(counts: list[int], each: int = Depends(price)) -> int:
 
 def test_only_an_imported_module_counts_as_loaded():
     assert (loaded("json"), loaded("no_such_module")) == (json, None)
+
+
+def test_module_counts_only_once_it_has_the_needed_names():
+    assert (loaded("json", "loads", "dumps"), loaded("json", "loads", "defined_later")) == (json, None)
 
 
 @pytest.mark.table

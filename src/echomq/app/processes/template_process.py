@@ -160,7 +160,7 @@ class _TemplateLoop:
         os.close(status)
         self._connections.drop()  # a library's thread in the template may have connected again
         signal.pthread_sigmask(signal.SIG_SETMASK, self._mask)
-        if (numpy_random := loaded("numpy.random")) is not None:
+        if (numpy_random := loaded("numpy.random", "seed")) is not None:
             numpy_random.seed()  # after a fork, Python reseeds only the generator of `random`
         return self._main(Template(socket.socket(fileno=requests)), list(fds))
 
