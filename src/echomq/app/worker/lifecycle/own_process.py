@@ -22,6 +22,7 @@ from echomq._system import system
 from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.loaded_modules import loaded
+from echomq.identity.once import Once
 from echomq.runtime import fork_guard
 from echomq.wire.gevent_patches import threads_are_greenlets
 
@@ -29,6 +30,8 @@ log: Final = logging.getLogger("echomq.worker")
 
 MARGIN_S: Final = 10.0
 """How much longer than the grace period to wait for a stopping process to exit."""
+
+_dropped_output: Final = Once()
 
 
 # Helpers for a worker that runs inside another program
@@ -244,14 +247,14 @@ def _do_not_wait_for_children() -> None:
 
     Otherwise the `atexit` function of `multiprocessing` would wait for them, with no job left to stop them.
     """
-    if (util := loaded("multiprocessing.util")) is not None:
+    if (util := loaded("multiprocessing.util", "Finalize")) is not None:
         # Runs just before multiprocessing waits for its children, and so after the app's `atexit` functions.
         util.Finalize(None, terminate_children, exitpriority=0)
 
 
 def terminate_children() -> None:
     """Terminate the non-daemon `multiprocessing` children."""
-    multiprocessing = loaded("multiprocessing")
+    multiprocessing = loaded("multiprocessing", "active_children")
     for child in () if multiprocessing is None else multiprocessing.active_children():
         if not child.daemon:
             log.warning("terminating process %d (%s), because its parent is exiting", child.pid, child.name)
@@ -290,7 +293,18 @@ def _write_or_drop(write: Callable[[bytes], int | None], data: bytes) -> int | N
     except OSError as error:
         if error.errno is None:  # not the system's error, but for example the job's timeout
             raise
+        if _dropped_output.is_first():
+            _warn_from_a_write(f"could not write to standard output, so what jobs print is being dropped: {error}")
         return len(data)
+
+
+def _warn_from_a_write(message: str) -> None:
+    """Log a warning from another thread, because this thread holds the lock of stdout, which a log handler may need."""
+    if sys.is_finalizing():  # logging has shut down, and on Python 3.11, starting a thread would hang
+        with suppress(OSError):
+            os.write(2, f"echomq: {message}\n".encode())
+    else:
+        call_after(0, partial(log.warning, "%s", message))
 
 
 def flush_output() -> None:
