@@ -6,11 +6,14 @@ import asyncio
 import signal
 import sys
 from contextlib import suppress
+from functools import partial
 
 import pytest
 
 from echomq import Depends, EchoMQ, State, Worker, chain, current_job, previous
 from echomq.errors import StartupError
+from echomq.protocol.keys import keys
+from echomq.protocol.verbs.jobs import claim, sweep
 from support.apps import state_is
 from support.consumer_scene import until
 from support.servers import wait_until
@@ -127,6 +130,17 @@ async def test_jobs_that_wait_for_their_batch_are_handed_back(mq, queue, service
     assert await ends_of(job) == [UNTOUCHED]
 
 
+async def test_failed_batch_is_still_halved_after_a_loss_so_that_its_failures_count(mq, queue, service):
+    @mq.batch(queue=queue, size=2, wait=3_600, backoff=3_600)
+    async def store(rows: list[int]):
+        await service.go_down()
+        raise ConnectionError
+
+    jobs = [await store.aenqueue(row) for row in range(2)]
+    await serve_until_loss(Worker(mq))
+    assert await ends_of(*jobs) == [("scheduled", 1, 0)] * 2
+
+
 async def test_job_that_waits_for_a_thread_is_handed_back(mq, queue, service):
     started = []
     mq.batch(name="store", queue=queue, size=5)(lambda rows: None)  # the worker claims many jobs of such a queue
@@ -159,7 +173,7 @@ async def test_job_whose_dependency_was_still_being_built_is_handed_back_before_
 
 
 @pytest.mark.parametrize("max_jobs", [None, 1])
-async def test_job_that_outlasts_the_grace_period_is_handed_back(mq, service, max_jobs):
+async def test_job_that_outlasts_the_grace_period_is_handed_back_if_it_cannot_be_isolated(mq, service, max_jobs):
     @mq.job
     async def work():
         if max_jobs:
@@ -315,6 +329,12 @@ def work(then=None, client=Depends(client, scope="worker")):
 IN_THREAD, IN_PROCESS = (TASKS.replace("IN_PROCESS", value) for value in ("False", "True"))
 
 
+def stall(mq, job):
+    """Let an active job's lease expire now, and count the stall."""
+    mq.connection().execute("ZADD", keys(job.queue).active, "XX", 1, job.id)
+    mq.run(sweep(job.queue, max_stalled=25))
+
+
 @pytest.fixture
 def start(tmp_path, server, queue):
     with starting(tmp_path, IN_THREAD, server, queue, signal.SIGINT) as start:
@@ -322,11 +342,58 @@ def start(tmp_path, server, queue):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("then", "grace", "state"), [("returns", "60", "completed"), ("hangs", "0.1", "pending")])
+@pytest.mark.parametrize(("then", "grace", "state"), [("returns", "60", "completed"), ("hangs", "0.1", "active")])
 def test_worker_exits_with_1(mq, start, then, grace, state):
     job, worker = mq.remote("work").enqueue(then), start("--grace", grace)
     assert (worker.wait(), job.state()) == (1, state)
     assert "client raised ConnectionError: refused" in worker.log
+
+
+@pytest.mark.slow
+def test_job_that_keeps_breaking_a_lifespan_is_named_and_isolated(mq, start):
+    tasks = IN_THREAD.replace('then == "hangs"', 'then == "hangs" and os.environ["WORKER"] == str(os.getpid())')
+    tasks += 'os.environ.setdefault("WORKER", str(os.getpid()))'
+    job = mq.remote("work").enqueue("hangs")
+    for stalls in (1, 2):
+        worker = start("--grace", "0.1", tasks=tasks)
+        assert (worker.wait(), job.state()) == (1, "active")
+        assert f"job {job.id} (work)" in worker.log
+        stall(mq, job)
+        assert job.info().stalled == stalls
+    worker = start(tasks=tasks)
+    assert job.get(60) != worker.process.pid
+
+
+@pytest.mark.slow
+def test_isolated_job_is_handed_back_when_its_worker_loses_the_lifespan(mq, queue, start, tmp_path):
+    job = mq.remote("sleep").enqueue()
+    for _ in range(2):
+        mq.run(claim(queue, lease_ms=3_600_000))
+        stall(mq, job)
+    more = '\n@mq.job(name="sleep")\ndef sleep():\n    print("started", flush=True)\n    time.sleep(600)'
+    worker = start("--grace", "0.1", tasks=IN_THREAD + more)
+    wait_until(lambda: worker.line() == "started")
+    mq.remote("work").enqueue("returns")
+    assert (worker.wait(), job.state(), job.info().stalled) == (1, "pending", 2)
+
+
+@pytest.mark.slow
+def test_lease_of_a_job_that_will_stall_is_renewed_until_the_process_exits(mq, server, queue, start):
+    more = """
+import atexit
+
+@atexit.register
+def wait_for_the_test():
+    print("exiting", flush=True)
+    time.sleep(600)
+"""
+    job, worker = mq.remote("work").enqueue("hangs"), start("--grace", "0.1", tasks=IN_THREAD + more)
+    wait_until(lambda: worker.line() == "exiting")
+    with server.client() as client:
+        lease_end = partial(client.execute, "ZSCORE", keys(queue).active, job.id)
+        before = lease_end()
+        wait_until(lambda: lease_end() != before)
+    assert job.state() == "active"
 
 
 @pytest.mark.slow

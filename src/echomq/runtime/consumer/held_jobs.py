@@ -36,11 +36,17 @@ class HeldJobs:
         self._keeper = LeaseKeeper(dial)
         self._queues: dict[str, ActiveJobs] = {}
         self._conn: Connector
+        self._stalling = set[ActiveJob]()
         self.obstacles: dict[ActiveJob, str] = {}
         """Why each job cannot be handed back. Until `prepare` has finished, that is every job."""
 
-    def add(self, queue: str, active: ActiveJob) -> None:
-        """Take a job over from its consumer. Call this on the loop."""
+    def add(self, queue: str, active: ActiveJob, *, stalls: bool = False) -> None:
+        """Take a job over from its consumer. Call this on the loop.
+
+        With `stalls`, the job is not handed back, so that its lease expires after the process has exited.
+        """
+        if stalls:
+            self._stalling.add(active)
         if not self._queues:
             with suppress(RuntimeError):  # if no thread can be started, the leases are not renewed
                 threading.Thread(target=self._renew, name="echomq held jobs", daemon=True).start()
@@ -55,8 +61,8 @@ class HeldJobs:
         return self._keeper.groups()
 
     def jobs(self) -> list[tuple[str, ActiveJob]]:
-        """Return each job with its queue."""
-        return [(group.queue, active) for group in self.groups() for active in group.active]
+        """Return each job that is to be handed back, with its queue."""
+        return [(group.queue, active) for group in self.groups() for active in group.active - self._stalling]
 
     def prepare(self) -> None:
         """Connect, and find out with a write which jobs can be handed back. Those leave `obstacles`.

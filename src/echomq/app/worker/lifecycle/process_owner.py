@@ -13,7 +13,9 @@ from typing import Protocol
 from echomq._system import system
 from echomq.app.execution.host import Host
 from echomq.app.execution.job_log import JobLog
+from echomq.app.execution.lapsed_jobs import ALONE_FROM
 from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
+from echomq.app.payload.encoding import name_in
 from echomq.app.worker.lifecycle import exit_watch, own_process
 from echomq.app.worker.lifecycle.own_process import call_after, log
 from echomq.app.worker.lifecycle.process_end import ProcessEnd
@@ -138,15 +140,33 @@ class ProcessOwner:
         """Record that the worker abandoned its startup or an overdue job, either of which may still be running."""
         self._was_cut_short = True
 
-    def hold(self, held: HeldJobs, queue: str, active: ActiveJob, is_running: bool) -> bool:
-        """Add a job that outlasted the grace period to `held` if it may still be running. Return whether it was added.
+    def hold(self, held: HeldJobs, queue: str, active: ActiveJob, is_running: bool, *, can_isolate: bool) -> bool:
+        """Return whether a job that outlasted the grace period must not be handed back now.
 
-        A held job is handed back to its queue only when the process exits. So no job is held if the worker is not
-        allowed to end its process.
+        A job that may still be running is added to `held`, and handed back only when the process exits. So no job is
+        held if the worker is not allowed to end its process.
         """
         self.note_cut_short()
+        if can_isolate and self._must_stall(active):
+            log.warning(
+                "job %s (%s) was still running after the worker lost its lifespan, and may have caused that; it will "
+                "stall instead of being handed back, and will be isolated after its second stall",
+                active.job.id,
+                name_in(active.job.payload, len(active.job.payload)),
+            )
+            if self._may_end_process():
+                held.add(queue, active, stalls=True)
+            return True
         is_running = is_running or (queue in self._host.batches.capacities and self._host.batches.is_calling)
         return self._may_end_process() and self._end.hold(held, queue, active, is_running=is_running)
+
+    def _must_stall(self, active: ActiveJob) -> bool:
+        """Whether a job is suspected of ending the lifespan. If it were handed back, it could stop every worker.
+
+        It stalls only until it is isolated, so that a service's restarts never make an innocent job dead.
+        """
+        is_suspect = active.has_started and active.job.stalled < ALONE_FROM
+        return is_suspect and self._stopping.has_failed and not self._is_stopping()
 
     def hurry(self) -> None:
         """End the process after a short delay, even if shutdown hooks or `atexit` functions are still running.
