@@ -46,6 +46,9 @@ class _Stored(_Job, frozen=True):
     added_ms: int
 
 
+_decode_stored: Final = msgspec.json.Decoder(_Stored).decode
+
+
 def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
     """Serialize a job as text. `payload` has no expiry yet.
 
@@ -85,7 +88,7 @@ def _stored(planned: Planned) -> _Job:
 def load_call(text: str) -> tuple[Send, bytes]:
     """Return the job and its payload, ready to send. Raises `InvalidInputError` if any part of the text is unknown."""
     try:
-        stored = msgspec.json.decode(text, type=_Stored)
+        stored = _decode_stored(text)
         job_id = stored.options.get("id", "")
         top = _loaded(stored, max(0, wall_clock_ms() - stored.added_ms), job_id)
         options = replace(top.job.options, receipt=receipt_of(stored.envelope, job_id, stored.added_ms))

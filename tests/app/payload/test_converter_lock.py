@@ -1,0 +1,67 @@
+"""Threads may first read a result at once. `lowest_versions` in `.ci/test-rest` runs this with an affected msgspec."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from echomq.app.payload import converter_lock
+from echomq.app.payload.signature import Parameter
+from support.apps import burst
+from support.subprocesses import python
+
+FIRST_RESULTS = """
+from __future__ import annotations
+import sys, threading
+from dataclasses import dataclass
+from echomq import EchoMQ
+
+mq, is_analysing, has_read = EchoMQ(), threading.Event(), threading.Event()
+
+def pause():
+    # msgspec evaluates this annotation after it has cached an incomplete description of `Order`.
+    if "__msgspec_cache__" in vars(Order) and not is_analysing.is_set():
+        is_analysing.set()
+        has_read.wait(0.5)  # with the lock, the other thread cannot read meanwhile
+    return int
+
+@dataclass
+class Line:
+    number: pause()
+
+@dataclass
+class Order:
+    lines: list[Line]
+
+@mq.job(name="order")
+def order() -> Order: ...
+
+def read_first():
+    try:
+        order.handle(sys.argv[1]).get(0)
+    finally:
+        is_analysing.set()
+
+threading.Thread(target=read_first).start()
+is_analysing.wait()
+print(order.handle(sys.argv[1]).get(0))
+has_read.set()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("fresh_interpreters")
+def test_thread_reads_a_result_while_another_thread_is_analysing_its_class(mq, server, queue):
+    job = mq.job(name="order")(lambda: {"lines": [{"number": 7}]}).enqueue()
+    burst(mq)
+    program = FIRST_RESULTS.replace("EchoMQ()", f"EchoMQ({server.url!r}, default_queue={queue!r})")
+    done = python("-c", program, job.id)
+    assert (done.returncode, done.stdout) == (0, "Order(lines=[Line(number=7)])\n"), done.stderr
+
+
+def test_wait_for_the_lock_is_limited(monkeypatch):
+    monkeypatch.setattr(converter_lock, "_IS_NEEDED", True)
+    monkeypatch.setattr(converter_lock, "_WAIT_S", 0.01)
+    with ThreadPoolExecutor(1) as pool, converter_lock.converter_lock():
+        assert pool.submit(Parameter, list[int]).result().decode([1]) == [1]
