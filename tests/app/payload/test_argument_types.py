@@ -5,23 +5,24 @@ from __future__ import annotations
 import json
 import operator
 import random
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, make_dataclass
 from datetime import date
 from decimal import Decimal
 from enum import Enum, IntEnum
 from functools import reduce
-from typing import Annotated, Generic, Literal, NamedTuple, NotRequired, TypedDict, TypeVar, Unpack
+from typing import Annotated, Generic, Literal, NamedTuple, NotRequired, Required, TypedDict, TypeVar, Unpack
 from uuid import UUID
 
 import msgspec
 import pytest
-from pydantic import BaseModel, Field, JsonValue, create_model
+from pydantic import BaseModel, Field, HttpUrl, JsonValue, create_model
 from sqlalchemy import create_engine
 from sqlalchemy.orm import Session
 from typing_extensions import TypeAliasType
 
 from echomq import EchoMQ, chain, previous
+from echomq.app.payload.class_unions import read_union
 from echomq.app.payload.json_values import encode_value
 from echomq.app.payload.return_types import why_never_kept
 from echomq.app.payload.signature import Arguments, MismatchError
@@ -95,6 +96,48 @@ class Tree:
     children: list[Annotated[Tree, Field(description="each evaluation makes a new, unequal annotation")]]
 
 
+@dataclass
+class Email:
+    text: str
+
+
+@dataclass
+class Push(Email):
+    badge: int | None = None
+
+
+@dataclass
+class Webhook:
+    url: HttpUrl
+    event: Created | Deleted
+    size: Mixed = Mixed.ONE
+    details: JsonValue = None
+
+
+# Without postponed annotations, which hide `Required` from a `TypedDict`'s list of required keys.
+TextPart = TypedDict("TextPart", {"text": Required[str], "type": Required[Literal["text"]]}, total=False)  # noqa: UP013
+ImagePart = TypedDict("ImagePart", {"url": str, "type": Required[Literal["image"]]}, total=False)  # noqa: UP013
+
+
+class UserMessage(TypedDict):
+    role: Literal["user"]
+    content: str | Iterable[TextPart | ImagePart]
+
+
+class CaptionedImage(BaseModel):
+    type: Literal["image"]
+    caption: str
+    width: int = 0
+
+
+class Whole(TypedDict):
+    amount: int
+
+
+class Fraction(TypedDict):
+    amount: float
+
+
 class Pair(NamedTuple):
     pet: Cat | Dog
     count: int = 1
@@ -155,6 +198,13 @@ def read(annotation, plain):
         (tuple[Pair, Crate, Packed], (Pair(Dog()), Crate(Dog()), Packed(Dog()))),
         (list[Literal[Event.CREATED, Level.LOW] | Literal[Mixed.ONE] | None], [Event.CREATED, Level.LOW, Mixed.ONE]),
         (dict[Literal[Level.LOW], int], {Level.LOW: 1}),
+        (list[Email | Push], [Email("a"), Push("a"), Push("a", 1)]),
+        (Webhook, Webhook(HttpUrl("https://example.com/"), Deleted(id=1), Mixed.PAIR, {"a": [1]})),
+        (list[str | list[Cat | Dog]], ["a", [Dog(), Cat()]]),
+        (int | Sequence[Literal[Mixed.ONE]] | None, [Mixed.ONE]),
+        (list[UserMessage | Note], [{"role": "user", "content": [{"text": "a", "type": "text"}, {"type": "image"}]}]),
+        (list[UserMessage | Note], [{"role": "user", "content": "a"}]),
+        (list[Iterable[str] | str], ["ab", ["a", "b"]]),
         (Iterable[date], [DAY]),
         (Iterable[Cat] | None, [Cat()]),
         (Iterable[str | UUID] | None, None),
@@ -174,6 +224,7 @@ def test_value_arrives_equal_and_with_its_types(annotation, value):
     [
         (Deleted | Archived, Deleted(id=1), "Archived or Deleted: .*Literal"),
         (Deleted | Note, {"id": 1}, "Deleted or Note"),
+        (Whole | Fraction, {"amount": 1}, "Fraction or Whole"),
         (Created | Deleted, Archived(id=1), "Archived arrives as a Deleted"),
         (Created | Deleted, {"id": 1, "name": 5}, "as Created: .*name.*as Deleted: .*unknown keys"),
         (Cat | Dog, {"lives": "many"}, "none of Cat, Dog"),
@@ -199,7 +250,7 @@ def test_send_refuses_a_value_that_would_not_arrive_as_it_is(annotation, value, 
         (Cat | dict, "only one of the types"),
         (Cat | Dog | str, "only one of the types"),
         (Iterable[str | UUID], "only one of the types"),
-        (Iterable[str] | str, "use "),
+        (str | list[Cat | dict], r"library's.*dict\[str, Any\].*pydantic model"),
         (Iterable[Row], "Row.*use "),
         (Cat | HasRow, "Row.*use "),
         (Literal[Event.CREATED, "all"], "an enum"),
@@ -224,6 +275,57 @@ def test_worker_reads_a_waiting_job_after_its_class_has_changed_or_declines_it_w
     with pytest.raises(MismatchError, match="none of Created, Deleted") as caught:
         read(Created | Deleted, {"id": 1, "name": ["secret"], "secret": 1})
     assert "secret" not in str(caught.value)
+
+
+def test_literal_inside_required_keeps_a_job_readable_after_a_field_was_removed():
+    assert read(TextPart | ImagePart, {"type": "image", "removed": 1}) == {"type": "image"}
+
+
+def test_member_with_all_keys_is_preferred_to_one_that_only_has_the_literal():
+    assert read(ImagePart | CaptionedImage, {"type": "image", "caption": "a"}).caption == "a"
+
+
+@dataclass
+class Section:
+    children: list[Section | Link]
+    title: str
+
+
+@dataclass
+class Link:
+    children: list[Section | Link]
+    url: str
+
+
+class AllOf(TypedDict, total=False):
+    filters: list[AllOf | AnyOf]
+    type: Required[Literal["all"]]
+
+
+class AnyOf(TypedDict, total=False):
+    filters: list[AllOf | AnyOf]
+    type: Annotated[Literal["any"], "the kind of filter"]
+
+
+@pytest.mark.parametrize(
+    ("annotation", "around"),
+    [
+        (Section | Link, lambda inner: Link([Section(inner, "title")], "url")),
+        (AllOf | AnyOf, lambda inner: {"filters": [{"filters": inner, "type": "any"}], "type": "all"}),
+    ],
+    ids=["different keys", "wrapped Literal"],
+)
+def test_recursive_union_reads_each_node_as_only_one_member(annotation, around, monkeypatch):
+    reads = []
+
+    def counting(members, plain):
+        reads.append(plain)
+        return read_union(members, plain)
+
+    monkeypatch.setattr("echomq.app.payload.argument_types.read_union", counting)
+    (tree,) = reduce(lambda inner, _: [around(inner)], range(4), [])
+    assert read(annotation, json.loads(encode_value(tree))) == tree
+    assert len(reads) == 8
 
 
 def test_result_still_cannot_be_a_union_of_models():

@@ -78,7 +78,7 @@ class Adapted:
             if all(new is old for new, old in zip(adapted, parts, strict=True)):
                 return annotation
             generic: Any = Union if origin is UnionType else origin
-            return generic[adapted]
+            return generic[adapted[0] if len(adapted) == 1 else adapted]  # `Required` and `Final` reject a tuple
         if not isinstance(annotation, type):
             # The annotation may be an alias or a NewType.
             target = getattr(annotation, "__value__", None) or getattr(annotation, "__supertype__", None)

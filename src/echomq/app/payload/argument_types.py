@@ -96,7 +96,10 @@ class ArgumentType(Adapted):
 
 
 def needs_argument_type(annotation: Any) -> bool:
-    """Whether an annotation has a piece that only `ArgumentType` adapts. In a union, only None may be beside it."""
+    """Whether an annotation has a piece that only `ArgumentType` adapts.
+
+    In a union, only None may be beside that piece, unless the piece is in the union's only list.
+    """
     return _has_such_piece(annotation, [])
 
 
@@ -104,6 +107,8 @@ def _has_such_piece(annotation: Any, searched: list[Any]) -> bool:
     members = _members(annotation)
     if _is_class_union(members) or _is_enum_literal(members) or _is_recursive_json(annotation):
         return True
+    if len(members) > 1:  # msgspec itself tells a list from the other members, as in `str | list[Text | Image]`
+        members = [member for member in members if origin_of(member) in (list, Sequence, Iterable)]
     if len(members) != 1 or (member := members[0]) in searched or origin_of(member) is Literal:
         return False
     searched.append(member)  # a class may refer to itself

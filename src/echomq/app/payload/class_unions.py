@@ -1,8 +1,8 @@
 """Reads an argument whose annotation is a union of pydantic models, dataclasses or `TypedDict`s.
 
 The JSON doesn't name its class. It is read as the one member that accepts it, and has all of its keys or a matching
-`Literal` field. If there are several, it is the one that has no further keys. The order of the members never decides,
-because `typing` caches unions, so that their order can differ between processes.
+`Literal` field. If there are several, it is the one that has all of its keys and no further ones. The order of the
+members never decides, because `typing` caches unions, so that their order can differ between processes.
 """
 
 from __future__ import annotations
@@ -10,14 +10,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import is_dataclass
 from functools import cached_property
-from typing import Any, Literal, get_args, get_origin
+from typing import Any, Final, Literal, NotRequired, Required, get_args, get_origin
 
 import msgspec
 
 from echomq.app.payload.json_values import dec_hook, encode_value, is_equal, is_model
 from echomq.app.payload.model_input import encode_as_input
-from echomq.app.payload.type_parts import field_types, origin_of
+from echomq.app.payload.type_parts import field_types, origin_of, union_members
 from echomq.app.payload.value_errors import AmbiguousValueError, NotJsonError, reason_without_value
+
+_UNKNOWN_KEYS: Final = "it has unknown keys"
 
 
 def can_be_member(annotation: Any) -> bool:
@@ -35,11 +37,10 @@ class Member:
         self._with_names = with_names
         fields: dict[str, Any] = getattr(annotation, "model_fields", {})
         hints = {field.serialization_alias or name: field.annotation for name, field in fields.items()}
-        self._literals = {
-            key: get_args(hint)
-            for key, hint in (hints or field_types(annotation)).items()
-            if get_origin(hint) is Literal
-        }
+        hints = hints or {key: _unwrapped(hint) for key, hint in field_types(annotation).items()}
+        self._literals = {key: get_args(hint) for key, hint in hints.items() if get_origin(hint) is Literal}
+        self._declared_keys = None if is_model(origin_of(annotation)) else set(hints)
+        """None for a model, whose keys depend on its settings and serializers."""
 
     @cached_property
     def _allowed(self) -> dict[str, Any]:
@@ -52,10 +53,22 @@ class Member:
 
     def read(self, data: bytes, given: dict[str, object]) -> object:
         """Return the JSON `data`, whose fields are `given`, as this class. Raises if it doesn't fit."""
+        needs_all_keys = self._literals.keys().isdisjoint(given)
+        # Compare declared keys before decoding. Otherwise every member of a recursive union would read the whole tree.
+        if needs_all_keys and self._declared_keys is not None and given.keys() - self._declared_keys:
+            raise NotJsonError(_UNKNOWN_KEYS)
         value = self._decode(data)
-        if self._literals.keys().isdisjoint(given) and given.keys() - self.keys_of(value):
-            raise NotJsonError("it has unknown keys")
+        if needs_all_keys and given.keys() - self.keys_of(value):
+            raise NotJsonError(_UNKNOWN_KEYS)
         return value
+
+    def closeness(self, value: object, given: dict[str, object]) -> tuple[bool, bool, bool]:
+        """Return how well `value`, which was read from the fields `given`, fits them. The greatest result is best."""
+        keys = self.keys_of(value)
+        is_exact = keys == given.keys()
+        # When msgspec reads a dataclass, it leaves plain defaults in the class, so that `keys_of` doesn't see them.
+        has_defaults = is_dataclass(value) and self._declared_keys != keys
+        return keys >= given.keys(), is_exact, is_exact and not has_defaults
 
     def keys_of(self, value: object) -> set[str]:
         """Return the keys with which a value of this class is sent."""
@@ -80,7 +93,8 @@ def read_union(members: list[Member], plain: object) -> object:
         reasons = "".join(f"; as {member.name}: {reason_without_value(error)}" for member, error in errors.items())
         raise NotJsonError(f"it fits none of {', '.join(member.name for member in members)}{reasons}")
     if len(found) > 1:
-        found = {member: value for member, value in found.items() if member.keys_of(value) == set(given)} or found
+        closeness = {member: member.closeness(value, given) for member, value in found.items()}
+        found = {member: value for member, value in found.items() if closeness[member] == max(closeness.values())}
     first, *others = found.values()
     # Two `TypedDict`s may give the same dict. Comparing the text too tells 1 from 1.0, and a `StrEnum` from its value.
     if all(type(other) is type(first) and is_equal(other, first) and repr(other) == repr(first) for other in others):
@@ -89,6 +103,14 @@ def read_union(members: list[Member], plain: object) -> object:
         f"it could arrive as {' or '.join(member.name for member in found)}: give each class a field with a value of "
         'its own, such as kind: Literal["created"]'
     )
+
+
+def _unwrapped(hint: Any) -> Any:
+    """Return a field's type without `Required`, `NotRequired`, `Final`, `Annotated` and aliases around it."""
+    first, *others = union_members(hint)
+    if others:
+        return hint
+    return _unwrapped(get_args(first)[0]) if get_origin(first) in (Required, NotRequired, Final) else first
 
 
 def _fields_in(plain: Any) -> dict[str, object]:
