@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from echomq import Cancel, Depends, Discard, Retry, Snooze, current_job
+from echomq.errors import JobCancelledError
 from support.apps import burst
 from support.task_groups import raise_in_tasks
 
@@ -35,6 +36,7 @@ CASES = {
     "Snooze beside an error": ({}, [Snooze(hours=9), KeyError()], RETRIED),
     "Cancel beside a final error": (NO_VALUES, [Cancel(), ValueError()], DEAD),
     "Cancel beside Discard": ({}, [Cancel(), Discard("no")], DEAD),
+    "JobCancelledError beside Discard": ({}, [JobCancelledError("gone"), Discard("no")], DEAD),
     "Snooze beside Discard": ({}, [Snooze(hours=9), Discard("no")], RETRIED),
 }
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 
 import pytest
 
-from echomq import JobLogFilter, current_job, current_jobs
+from echomq import JobLogFilter, Snooze, current_job, current_jobs
 from echomq.cli.log_format import JsonFormatter, TextFormatter
 from echomq.errors import InvalidInputError
 from echomq.telemetry import hub
@@ -63,6 +63,21 @@ def test_concurrent_jobs_and_their_tasks_and_threads_name_their_own_job(mq, queu
         number = int(line["message"])
         assert (line["job_id"], line["job_name"]) == (sent[number].id, names[number])
         assert (line["queue"], line["attempt"]) == (queue, 1)
+
+
+def test_attempt_counts_failures_but_not_snoozes(mq, capture):
+    attempts, errors = capture(logging.Formatter("%(attempt)s"), JobLogFilter()), [Snooze(0), OSError(), Snooze(0)]
+
+    @mq.job(backoff=0)
+    def work():
+        log.warning("running")
+        if errors:
+            raise errors.pop()
+
+    job = work.enqueue()
+    while job.state() != "completed":
+        burst(mq)
+    assert attempts() == ["1", "1", "2", "2"]
 
 
 def test_own_fields_win_and_the_filter_gives_none_outside_a_job(mq, queue, capture):

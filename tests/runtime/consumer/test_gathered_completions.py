@@ -38,10 +38,14 @@ class Backlog:
         self.started: list[str] = []
         self.running: list[asyncio.Event] = []
         self.is_free = False
+        self.end_at_once = 0
+        """How many of the next jobs end as soon as they start."""
 
     async def handler(self, job: Claimed) -> None:
         self.started.append(job.id)
-        if len(self.started) > QUICK and not self.is_free:
+        if self.end_at_once:
+            self.end_at_once -= 1
+        elif len(self.started) > QUICK and not self.is_free:
             self.running.append(turn := asyncio.Event())
             await turn.wait()
 
@@ -103,6 +107,16 @@ async def test_finished_jobs_share_one_call_once_they_fill_half_a_round_trip(bac
         await backlog.finish(1)
         await until(lambda: backlog.settled() == enough)
         assert backlog.scene.size("active") == SLOTS + 20  # the same round trip has claimed their replacements
+        await backlog.drain()
+
+
+async def test_job_that_ends_at_its_start_frees_its_slot_at_once_while_another_keeps_running(backlog: Backlog) -> None:
+    async with backlog.consuming():
+        backlog.end_at_once = 1
+        for _ in range(2):
+            backlog.running.pop(0).set()
+        await until(lambda: len(backlog.running) == SLOTS, "every slot in use again")
+        assert len(backlog.started) == QUICK + SLOTS + 3
         await backlog.drain()
 
 
