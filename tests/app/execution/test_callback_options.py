@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
+
 import pytest
 
-from echomq import EchoMQ, Every, Failure, State, Success, chain, current_job, jobs
-from echomq.errors import JobDefinitionError
-from support.apps import burst, envelope
+from echomq import EchoMQ, Every, Failure, State, Success, Worker, chain, current_job, jobs, mint
+from echomq.errors import InvalidInputError, JobDefinitionError
+from support.apps import burst, envelope, state_is
 from support.servers import Server, wait_until
 
 
@@ -64,6 +67,38 @@ def test_callback_is_forwarded_to_another_queue_once_with_the_same_id(mq: EchoMQ
     burst(mq, queues=[queue])
     burst(mq)
     assert [(job_id, where, record.result) for job_id, where, record in heard] == [(waiting.id, other, 7)]
+
+
+async def test_callback_is_not_made_dead_if_the_reconnect_to_forward_it_raises_invalid_input(server, queue):
+    passwords, other = ["any"], f"{queue}-other"
+    payload = b'{"v":1,"job":"note","forward":{"queue":"%b"}}' % other.encode()
+    async with EchoMQ(server.url, default_queue=queue, queues=[other], password=lambda: passwords[-1]) as mq:
+
+        @mq.job
+        async def lose_the_connection():
+            passwords.append(None)  # a reconnect now raises `InvalidInputError`
+            conn = await mq.aconnection()
+            with server.client() as client:
+                client.execute("CLIENT", "KILL", "ID", await conn.execute("CLIENT", "ID"))
+            with suppress(InvalidInputError):
+                await conn.run(jobs.pending_size(queue))
+
+        await lose_the_connection.aenqueue()
+        await mq.arun(jobs.enqueue(queue, job_id := mint(), payload))
+        serving = asyncio.create_task((worker := Worker(mq, queues=[queue], concurrency=1)).serve())
+        async with EchoMQ(server.url) as observer:
+            await state_is(observer.handle(job_id, queue=queue), State.SCHEDULED)
+            passwords.append("any")
+            await state_is(observer.handle(job_id, queue=other), State.PENDING)
+        worker.stop()
+        await serving
+
+
+def test_callback_with_invalid_options_is_dead_instead_of_being_forwarded(mq: EchoMQ, queue: str, note) -> None:
+    payload = b'{"v":1,"job":"note","forward":{"queue":"%b","when":{"delay_ms":-1}}}' % queue.encode()
+    mq.run(jobs.enqueue(queue, job_id := mint(), payload))
+    burst(mq)
+    assert "delay_ms" in mq.handle(job_id, queue=queue).info().error
 
 
 def test_remote_callback_is_enqueued_in_its_own_queue_and_lane(mq: EchoMQ, queue: str) -> None:

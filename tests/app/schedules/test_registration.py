@@ -35,6 +35,7 @@ from echomq.protocol.views.schedule_view import schedule_page
 from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
 from echomq.scheduling import time_zones
 from echomq.wire import aconnect
+from support.proxy import Proxy
 from support.raw import RawClient
 from support.servers import Server, wait_until
 
@@ -320,6 +321,27 @@ def test_updated_time_zone_data_moves_the_next_run(
     rig.fire(review=by == "a worker")
     assert rig.info.next_run == right
     assert (rig.fire(4.5 - hours), rig.fire(1), rig.fire(3), rig.info.last_slot) == (0, 1, 1, right)
+
+
+async def test_review_is_repeated_if_a_reconnect_raises_invalid_input(rig: Rig, town: Callable[[int], None], server):
+    schedule, passwords = rig.send.cron(rig.daily(5), name="n", tz="Test/Town"), ["any"]
+    await schedule.aregister()
+    town(1)
+
+    class Cutting(Proxy):
+        def before_request(self, client, data):
+            if f"{rig.keys.cron}:n".encode() in data and len(passwords) == 1:
+                passwords.append(None)  # a reconnect now raises `InvalidInputError`
+                self.lose_next_reply()
+
+    review = ScheduleRunner(rig.queue).review
+    with Cutting(server) as proxy:
+        async with EchoMQ(proxy.url, password=lambda: passwords[-1]) as mq:
+            conn = await mq.aconnection()
+            with pytest.raises(InvalidInputError, match="password function"):
+                await review.step(conn)
+            passwords.append("any")
+            assert await review.step(conn) == 1
 
 
 @pytest.mark.parametrize("offsets", [(0, -1, -1, -1), (-1, 0, -1, 0), (0, -1, 0, -1)])

@@ -125,9 +125,12 @@ class CallbackFactory:
             receipt = receipt_of(members, claimed.id, None if claimed.attempts == 1 else 0)
             options = msgspec.structs.replace(stored_options({**envelope.forward}), id=claimed.id, receipt=receipt)
             queue = self._mq.checked_queue(self._mq.full_queue_name(options.queue or ""))
-            await asend(self._mq, new_send(envelope.job, queue, options, 0), msgspec.json.encode(members))
+            # Build the call only to check the options. An `InvalidInputError` from sending may be that of a reconnect.
+            options.admit(queue, claimed.id, claimed.payload)
         except (msgspec.ValidationError, InvalidInputError, TypeError) as error:
             return Bury(f"the options of this callback cannot be read: {error}")
+        try:
+            await asend(self._mq, new_send(envelope.job, queue, options, 0), msgspec.json.encode(members))
         except EchoMQError as error:
             log.warning(
                 "could not forward the callback job %s to its queue, and will try again: %s",

@@ -10,11 +10,11 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 from time import monotonic
-from typing import Final
+from typing import Any, Final
 
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import counted
-from echomq.protocol.call import Plan
+from echomq.protocol.call import Call, Plan
 from echomq.protocol.schedule_records import ScheduleRecords
 from echomq.protocol.schedule_store import ScheduleClock, ScheduleStore
 from echomq.protocol.verbs import cron
@@ -84,8 +84,7 @@ class ScheduleReview:
                     names.append(name)
         moved = 0
         for name in names:
-            with suppress(InvalidInputError):
-                moved += await conn.run(self._correct(name))
+            moved += await conn.run(self._correct(name))
         self._moved += moved
         if self._cursor is cursor:  # else the clock went back meanwhile, and the review starts over
             self._cursor, self.is_due = found.cursor, found.cursor is not None
@@ -102,15 +101,29 @@ class ScheduleReview:
         """Correct a schedule's stored next run if it is wrong, and return whether it was wrong.
 
         The result is True even if the write has no effect because another process has just changed the schedule.
+
+        An invalid schedule is skipped. The calls are outside that handling, because a reconnect can raise
+        `InvalidInputError` too, and the step must then be repeated.
         """
         store = self._store()
-        records: ScheduleRecords = yield store.look(name)
-        if (stored := records.entry) is None or store.is_outdated():
+        try:
+            look = store.look(name)
+        except InvalidInputError:
             return False
+        if (correction := _correction(store, name, (yield look))) is not None:
+            yield correction
+        return correction is not None
+
+
+def _correction(store: ScheduleStore, name: str, records: ScheduleRecords) -> Call[Any] | None:
+    """Return the call that corrects a schedule's next run, or None if that run is right or the schedule is invalid."""
+    if (stored := records.entry) is None or store.is_outdated():
+        return None
+    try:
         expected = corrected(stored, records.now_ms)
         if expected is stored or expected.definition is None:
-            return False
-        yield store.put(
+            return None
+        return store.put(
             name,
             expected.definition,
             records,
@@ -119,4 +132,5 @@ class ScheduleReview:
             paused=expected.history.paused,
             state=state_fields(stored.history, expected.history, expected.definition.tz, expected.history.slot_ms),
         )
-        return True
+    except InvalidInputError:  # the error is reported when the schedule is due
+        return None
