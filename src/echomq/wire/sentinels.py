@@ -24,9 +24,10 @@ from weakref import WeakSet
 from echomq.identity.forks import on_fork
 from echomq.protocol.call import Arg, Reply
 from echomq.protocol.errors import DENIED, ConnectError, EchoMQError, Refusal, without_arguments
-from echomq.wire.handshake import NotReadyError, ServerRefusedError, hello_words, not_trusted
+from echomq.wire.handshake import NotReadyError, ServerRefusedError, hello_words
 from echomq.wire.resp import Answer, ErrorReply, Push, pack_words, reader
 from echomq.wire.sockets import CONNECT_TIMEOUT_S, is_tls_timeout, open_socket, receive, shut_down
+from echomq.wire.tls_errors import client_certificate_advice, not_trusted
 from echomq.wire.url import Service, Target
 
 _log: Final = logging.getLogger("echomq")
@@ -182,6 +183,15 @@ def _with_tls_hint(sentinel: Target, error: OSError | ConnectError, seconds: flo
     return error
 
 
+def _reason(sentinel: Target, error: OSError | ConnectError) -> str:
+    """Say why a Sentinel gave no report."""
+    if isinstance(error, ConnectError):
+        return str(error)
+    was_reset = isinstance(error, ConnectionResetError | BrokenPipeError | ssl.SSLEOFError)
+    advice = client_certificate_advice(sentinel, error, was_accepted=was_reset)
+    return f"{sentinel.address}: {error.strerror or error}{advice}"
+
+
 class PrimaryFinder:
     """Tracks the primary of one service for this process. It listens to the Sentinels for as long as it has users."""
 
@@ -265,10 +275,7 @@ class PrimaryFinder:
         return reports
 
     def _not_found(self, errors: dict[Target, OSError | ConnectError]) -> ConnectError:
-        reasons = "; ".join(
-            str(error) if isinstance(error, ConnectError) else f"{sentinel.address}: {error.strerror or error}"
-            for sentinel, error in errors.items()
-        )
+        reasons = "; ".join(_reason(sentinel, error) for sentinel, error in errors.items())
         refused = [isinstance(error, ServerRefusedError) for error in errors.values()]
         if not any(refused):
             return ConnectError(f"no Sentinel of {self._name!r} answered: {reasons}")

@@ -14,6 +14,7 @@ from typing import Final, Protocol
 
 from echomq._system import system
 from echomq.wire.resp import NOT_YET, Answer, HiredisError, Reader
+from echomq.wire.tls_contexts import context_for
 from echomq.wire.url import Target
 
 CONNECT_TIMEOUT_S: Final = 2.0
@@ -87,7 +88,7 @@ def open_socket(target: Target, tls: ssl.SSLContext | None, timeout_s: float) ->
             sock.close()
             raise
         return sock
-    context = tls or (target.tls.context() if target.tls is not None else None)
+    context = tls or (context_for(target.tls) if target.tls is not None else None)
     *names, last = certificate_names(target)
     for name in names if context else ():
         with suppress(ssl.SSLError):

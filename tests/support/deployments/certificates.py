@@ -23,10 +23,10 @@ class Authority:
         subject = ["-subj", "/CN=test authority", "-days", "2"]
         self.openssl("req", "-x509", *self.key("ca"), "-out", "ca.pem", *subject, *usage)
 
-    def sign(self, name: str, subject: str) -> None:
+    def sign(self, name: str, subject: str, *, days: int = 2) -> None:
         self.openssl("req", *self.key(name), "-out", f"{name}.csr", "-subj", f"/CN={name}")
         (self.folder / "ext").write_text(f"subjectAltName={subject}\nauthorityKeyIdentifier=keyid\n")
         self.openssl(
             *("x509", "-req", "-in", f"{name}.csr", "-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial"),
-            *("-out", f"{name}.pem", "-days", "2", "-extfile", "ext"),
+            *("-out", f"{name}.pem", "-days", str(days), "-extfile", "ext"),
         )

@@ -13,6 +13,7 @@ from echomq.protocol.errors import EchoMQError
 from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.handshake import NotReadyError
 from echomq.wire.outage import Outage, Reachability
+from echomq.wire.tls_errors import is_unrelated_to_address
 from echomq.wire.url import Target
 
 _FAILOVER_S: Final = 30.0
@@ -50,7 +51,8 @@ class NodeState(Reachability):
     def record_failed_connect(self, error: EchoMQError, began: float, options: ConnectorOptions) -> None:
         """Record the failure, and add advice to the error if the node's address may be the reason."""
         super().record_failed_connect(error, began, options)
-        if self.never_reached and not isinstance(error, NotReadyError) and error.__cause__ is not None:
+        may_be_address = error.__cause__ is not None and not is_unrelated_to_address(error.__cause__)
+        if self.never_reached and may_be_address and not isinstance(error, NotReadyError):
             advice = (
                 "if it is running, clients cannot reach the address that it announces: set cluster-announce-ip and "
                 "cluster-announce-port on that node"

@@ -17,13 +17,15 @@ from echomq.wire.call_kinds import only_reads
 from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.connectors import host_addresses
 from echomq.wire.daemon_threads import start_call
-from echomq.wire.handshake import AskPassword, Handshake, Outcome, SendCommands, not_trusted, timeout_hint, tls_advice
+from echomq.wire.handshake import AskPassword, Handshake, Outcome, SendCommands, timeout_hint, tls_advice
 from echomq.wire.loop_lifetime import background_task
 from echomq.wire.pipeline import PendingCall, Pipeline, lost, refusal, unreadable
 from echomq.wire.replication import ReplicatedPipeline
 from echomq.wire.resp import ErrorReply, pack
 from echomq.wire.server_choice import primary_finder
 from echomq.wire.sockets import Tunable, certificate_names, record_accepted, reset_on_close, tune
+from echomq.wire.tls_contexts import context_for
+from echomq.wire.tls_errors import client_certificate_advice, is_client_rejected, not_trusted
 from echomq.wire.url import Target
 
 T = TypeVar("T")
@@ -75,6 +77,7 @@ class AsyncConnection(asyncio.Protocol):
         self.paused = False
         self.gone: asyncio.Future[None] = self._loop.create_future()
         self.ended = ""
+        self._lost_with: Exception | None = None
         self.fd = -1
         self._transport: asyncio.Transport | None = None
         self._tcp_socket: Tunable | None = None
@@ -99,13 +102,17 @@ class AsyncConnection(asyncio.Protocol):
                 state = f"(no answer){tls_advice(self.target, options.tls)}"
             raise ConnectError(f"cannot connect to {address}: timed out after {timeout:g} s {state}") from error
         except OSError as error:
-            raise ConnectError(f"cannot connect to {address}: {error.strerror or error}") from error
+            advice = client_certificate_advice(self.target, error, was_accepted=False)
+            raise ConnectError(f"cannot connect to {address}: {error.strerror or error}{advice}") from error
         except DisconnectedError as error:
+            closed = f"cannot connect to {address}: the connection was closed ({self.ended})"
+            closed += client_certificate_advice(self.target, self._lost_with, was_accepted=True)
+            if is_client_rejected(self._lost_with):
+                raise ConnectError(closed) from self._lost_with
             # Mention maxclients in the error. A server at its client limit closes the connection at once, and its own
             # error message may never reach us.
             raise ConnectError(
-                f"cannot connect to {address}: the connection was closed ({self.ended}); the server may have reached "
-                f"its maxclients limit{tls_advice(self.target, options.tls)}"
+                f"{closed}; the server may have reached its maxclients limit{tls_advice(self.target, options.tls)}"
             ) from error
 
     async def _open(self, tls: ssl.SSLContext | None, timeout_s: float) -> None:
@@ -114,7 +121,7 @@ class AsyncConnection(asyncio.Protocol):
         if target.path is not None:
             await _with_timeout(timeout_s, self._loop.create_unix_connection(lambda: self, target.path))
             return
-        context = tls or (target.tls.context() if target.tls is not None else None)
+        context = tls or (context_for(target.tls) if target.tls is not None else None)
         ips = await self._look_up(max(timeout_s, host_addresses.LOOKUP_S))
         for ip in ips:
             try:
@@ -268,6 +275,7 @@ class AsyncConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         if self._transport is None:  # a TLS handshake failed, and `_open` gets the error
             return
+        self._lost_with = None if self._handshake_done else exc
         self._end(str(exc) if exc is not None else "the server closed it", repeat_reads=True)
         if not self.gone.done():
             self.gone.set_result(None)
