@@ -495,6 +495,7 @@ def test_page_shows_cached_numbers_while_the_server_is_down(start_server: Any, m
         server.kill9()
         page = Seen(site, "/q/failures")
         assert all(text in page.text for text in ("has not responded since", "These numbers are", "Refused: 550"))
+        assert server.socket_path in page.text.partition("These numbers are")[2]  # the reason names the server
         assert Seen(site, "/q/server").status == 503
         server.restart()
         wait_until(lambda: "is unreachable" not in Seen(site, "/q/failures").text)

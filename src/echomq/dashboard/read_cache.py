@@ -59,7 +59,6 @@ class Readings:
         """The number of actions that visitors have performed. Results from an earlier generation are stale."""
         self.under_way: dict[Hashable, object] = {}
         """The partial results of long-running reads, by cache key."""
-        self._outage_reason = ""
         self._no_hurry = threading.Event()
         self._no_hurry.set()
         self._awaited = 0
@@ -67,6 +66,7 @@ class Readings:
         self.queue_names: tuple[str, ...] | None = None
         """The queue names from the latest read. If there are very many queues, this may be only the first ones."""
         self.away_since: float | None = None
+        self.outage_reason = ""
 
     @property
     def many_queues(self) -> bool:
@@ -168,7 +168,7 @@ class Readings:
         if refusal := reading.refusal:
             raise refusal
         if reading.last is None:
-            raise StillReadingError if self.away_since is None else ConnectError(self._outage_reason)
+            raise StillReadingError if self.away_since is None else ConnectError(self.outage_reason)
         return reading.last
 
     def _is_recent(self, reading: _Reading) -> bool:
@@ -190,7 +190,7 @@ class Readings:
         try:
             value = read()
         except AWAY as error:
-            self._outage_reason, self.away_since, reading.refusal = str(error), self.away_since or began, None
+            self.outage_reason, self.away_since, reading.refusal = str(error), self.away_since or began, None
         except Exception as error:  # noqa: BLE001  (raised again in the pages that need this reading)
             reading.refusal, reading.took_s, self.away_since = error, 0.0, None
         else:

@@ -65,8 +65,9 @@ class Site:
         notes += join(note(sentence(problem.headline), sentence(problem.detail)) for problem in visit.server_problems)
         if (away_since := self._readings.away_since) is not None:
             since = datetime.now(UTC) - timedelta(seconds=time.monotonic() - away_since)
-            old = f" These numbers are {duration(age)} old." if page.status == 200 else ""
-            notes += note("The server is unreachable.", html("It has not responded since {}.{}", moment(since), old))
+            old = f" These numbers are {duration(age)} old. {sentence(self._readings.outage_reason)}"
+            detail = html("It has not responded since {}.{}", moment(since), old if page.status == 200 else "")
+            notes += note("The server is unreachable.", detail)
         elif page.status == 200 and visit.outdated and not page.placeholder:
             old = f"These numbers are up to {duration(age)} old, and may not show the latest changes."
             notes += html('<div id="reading">{}</div>', note("Still reading from the server.", old, bad=False))
