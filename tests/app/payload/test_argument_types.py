@@ -16,7 +16,7 @@ from uuid import UUID
 
 import msgspec
 import pytest
-from pydantic import BaseModel, Field, HttpUrl, JsonValue, create_model
+from pydantic import BaseModel, Field, JsonValue, PastDate, create_model
 from sqlalchemy import create_engine
 from sqlalchemy.orm import Session
 from typing_extensions import TypeAliasType
@@ -108,7 +108,7 @@ class Push(Email):
 
 @dataclass
 class Webhook:
-    url: HttpUrl
+    sent: PastDate
     event: Created | Deleted
     size: Mixed = Mixed.ONE
     details: JsonValue = None
@@ -199,7 +199,7 @@ def read(annotation, plain):
         (list[Literal[Event.CREATED, Level.LOW] | Literal[Mixed.ONE] | None], [Event.CREATED, Level.LOW, Mixed.ONE]),
         (dict[Literal[Level.LOW], int], {Level.LOW: 1}),
         (list[Email | Push], [Email("a"), Push("a"), Push("a", 1)]),
-        (Webhook, Webhook(HttpUrl("https://example.com/"), Deleted(id=1), Mixed.PAIR, {"a": [1]})),
+        (Webhook, Webhook(date(2020, 1, 2), Deleted(id=1), Mixed.PAIR, {"a": [1]})),
         (list[str | list[Cat | Dog]], ["a", [Dog(), Cat()]]),
         (int | Sequence[Literal[Mixed.ONE]] | None, [Mixed.ONE]),
         (list[UserMessage | Note], [{"role": "user", "content": [{"text": "a", "type": "text"}, {"type": "image"}]}]),

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import os
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
+import msgspec
 import pytest
 
 from echomq.app.payload import converter_lock
 from echomq.app.payload.signature import Parameter
 from support.apps import burst
-from support.subprocesses import python
+from support.subprocesses import SOURCE, python
 
 FIRST_RESULTS = """
 from __future__ import annotations
@@ -37,13 +40,14 @@ class Order:
 @mq.job(name="order")
 def order() -> Order: ...
 
-def read_first():
-    try:
-        order.handle(sys.argv[1]).get(0)
-    finally:
-        is_analysing.set()
+def ship(order: Order): ...
 
-threading.Thread(target=read_first).start()
+def define():
+    mq.job(name="ship")(ship)
+    is_analysing.set()
+
+# The other thread defines a job. If it read a result too, Python 3.11's `cached_property` would serialise the threads.
+threading.Thread(target=define).start()
 is_analysing.wait()
 print(order.handle(sys.argv[1]).get(0))
 has_read.set()
@@ -56,7 +60,8 @@ def test_thread_reads_a_result_while_another_thread_is_analysing_its_class(mq, s
     job = mq.job(name="order")(lambda: {"lines": [{"number": 7}]}).enqueue()
     burst(mq)
     program = FIRST_RESULTS.replace("EchoMQ()", f"EchoMQ({server.url!r}, default_queue={queue!r})")
-    done = python("-c", program, job.id)
+    path = os.pathsep.join([SOURCE, str(Path(msgspec.__file__).parents[1])])  # the same msgspec as in this process
+    done = python("-c", program, job.id, PYTHONPATH=path)
     assert (done.returncode, done.stdout) == (0, "Order(lines=[Line(number=7)])\n"), done.stderr
 
 
