@@ -20,6 +20,7 @@ _REJECTIONS: Final = (
     "ALERT_BAD_CERTIFICATE",
     "ALERT_UNSUPPORTED_CERTIFICATE",
     "ALERT_UNKNOWN_CA",
+    "ALERT_DECRYPT_ERROR",  # a wrong signature, as from another authority of the same name
 )
 """Parts of OpenSSL's names for the alerts with which a server rejects a client's certificate."""
 
@@ -48,8 +49,12 @@ def not_trusted(target: Target, error: ssl.SSLCertVerificationError) -> ServerRe
 
 def is_client_rejected(error: BaseException | None) -> bool:
     """Return whether the error is a server's alert about this client's certificate."""
-    reason: str = getattr(error, "reason", None) or ""
-    return isinstance(error, ssl.SSLError) and any(name in reason for name in _REJECTIONS)
+    return any(name in _reason_of(error) for name in _REJECTIONS)
+
+
+def _reason_of(error: BaseException | None) -> str:
+    """Return OpenSSL's name for an error, or "" if it has none."""
+    return getattr(error, "reason", None) or ""
 
 
 def client_certificate_advice(target: Target, error: BaseException | None, *, was_accepted: bool) -> str:
@@ -65,7 +70,8 @@ def client_certificate_advice(target: Target, error: BaseException | None, *, wa
         if path is None:
             return "; the server requires a valid client certificate: set ssl_certfile and ssl_keyfile"
         return f"; the server rejected this client's certificate, ssl_certfile={path!r}"
-    if not was_accepted:
+    # With TLS 1.2, the alert for a missing certificate says only that the handshake failed.
+    if not (was_accepted or "ALERT_HANDSHAKE_FAILURE" in _reason_of(error)):
         return ""
     if path is None:
         return "; the server may require a client certificate (ssl_certfile)"

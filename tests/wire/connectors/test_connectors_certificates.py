@@ -120,8 +120,24 @@ async def test_error_for_an_expired_client_certificate_names_it(servers, authori
 
 
 @both_kinds
-async def test_error_for_a_missing_client_certificate_names_the_option(servers, kind):
-    assert "ssl_certfile" in await error_of(url_of(servers, client=""), kind)
+@pytest.mark.parametrize("protocol", ["TLSv1.2", "TLSv1.3"])
+async def test_error_for_a_missing_client_certificate_names_the_option(servers, kind, protocol):
+    servers.nodes[0].execute("CONFIG", "SET", "tls-protocols", protocol)
+    while "ALERT" not in (error := await error_of(url_of(servers, client=""), kind)):  # a reset may overtake the alert
+        assert "ssl_certfile" in error or (error and protocol == "TLSv1.2")
+    assert "ssl_certfile" in error
+
+
+@both_kinds
+async def test_error_for_a_certificate_from_another_authority_of_the_same_name_says_rejected(servers, tmp_path, kind):
+    (other := Authority(tmp_path / "other")).folder.mkdir()
+    other.found()
+    other.openssl("req", *other.key("client"), "-out", "client.csr", "-subj", "/CN=client")
+    signer = "-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial"  # without the identifier of the authority's key
+    other.openssl("x509", "-req", "-in", "client.csr", *signer, "-out", "client.pem")
+    while "ALERT" not in (error := await error_of(url_of(servers, "other/client"), kind)):
+        assert "ssl_certfile" in error
+    assert ("server rejected" in error, "maxclients" in error) == (True, False)
 
 
 async def test_error_for_a_client_certificate_that_a_sentinel_rejects_names_it(start_sentinels, authority):
