@@ -66,7 +66,7 @@ def test_thread_reads_a_result_while_another_thread_is_analysing_its_class(mq, s
 
 
 def test_wait_for_the_lock_is_limited(monkeypatch):
-    monkeypatch.setattr(converter_lock, "_IS_NEEDED", True)
+    monkeypatch.setattr(converter_lock, "NEEDS_LOCK", True)
     monkeypatch.setattr(converter_lock, "_WAIT_S", 0.01)
     with ThreadPoolExecutor(1) as pool, converter_lock.converter_lock():
         assert pool.submit(Parameter, list[int]).result().decode([1]) == [1]

@@ -10,12 +10,12 @@ import os
 import re
 import threading
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Final
 
 import msgspec
 
-_IS_NEEDED: Final = [int(part) for part in re.findall(r"\d+", msgspec.__version__)[:2]] < [0, 23]
+NEEDS_LOCK: Final = [int(part) for part in re.findall(r"\d+", msgspec.__version__)[:2]] < [0, 23]
 _WAIT_S: Final = 5.0
 """The wait is limited, because the lock's holder may need a module that the waiting thread is importing."""
 
@@ -23,11 +23,15 @@ _locks: Final[dict[int, threading.RLock]] = {}
 """The lock by pid. A forked child needs its own, because an inherited lock may be held by another thread."""
 
 
+def converter_lock() -> AbstractContextManager[None]:
+    """Return the context in which msgspec may analyse the classes in an annotation."""
+    return _locked() if NEEDS_LOCK else nullcontext()
+
+
 @contextmanager
-def converter_lock() -> Generator[None, None, None]:
-    """Hold the lock while msgspec analyses the classes in an annotation."""
+def _locked() -> Generator[None, None, None]:
     lock = _locks.setdefault(os.getpid(), threading.RLock())
-    is_held = _IS_NEEDED and lock.acquire(timeout=_WAIT_S)
+    is_held = lock.acquire(timeout=_WAIT_S)
     try:
         yield
     finally:
