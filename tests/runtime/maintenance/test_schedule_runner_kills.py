@@ -46,8 +46,12 @@ def start(scene: ConsumerScene) -> subprocess.Popen[bytes]:
 def test_each_run_fires_exactly_once_when_pumps_are_killed_at_random(scene: ConsumerScene) -> None:
     random = Random(3)
     template = b'{"v":1,"job":"j","args":[],"kwargs":{}}'
-    definition = ScheduleDefinition(template, every_ms=EVERY_MS, catch_up="all", catch_up_limit=1_000, max_runs=SLOTS)
     first = scene.raw.now_ms()
+    # With an end, no pause of the machine can leave more missed slots than the schedule may catch up on.
+    last = first + (SLOTS - 1) * EVERY_MS
+    definition = ScheduleDefinition(
+        template, every_ms=EVERY_MS, catch_up="all", catch_up_limit=1_000, max_runs=SLOTS, end_ms=last
+    )
     with connect(scene.server.url) as conn:
         put = cron.put(scene.queue, "n", definition, ScheduleRecords(0, None, None), slot_ms=first, due_ms=first)
         assert conn.run(put)
