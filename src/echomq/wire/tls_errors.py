@@ -54,7 +54,7 @@ def is_client_rejected(error: BaseException | None) -> bool:
 
 def _reason_of(error: BaseException | None) -> str:
     """Return OpenSSL's name for an error, or "" if it has none."""
-    return getattr(error, "reason", None) or ""
+    return (getattr(error, "reason", None) or "") if isinstance(error, ssl.SSLError) else ""
 
 
 def client_certificate_advice(target: Target, error: BaseException | None, *, was_accepted: bool) -> str:

@@ -6,10 +6,11 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any
+from urllib.error import URLError
 
 import pytest
 
-from echomq import jobs
+from echomq import EchoMQ, jobs
 from echomq.identity.minter import minter
 from echomq.protocol.call import Call
 from echomq.protocol.cluster_nodes import primaries
@@ -262,3 +263,19 @@ async def test_scan_on_a_single_node_cluster_does_not_use_eval(start_server: Cal
     async with both(server.tcp_url.replace("//", "//ann@")) as runs:
         for run in runs:
             assert await run(scan(keys("mail"), "*", b"0")) == [(b"0", ())]
+
+
+def test_error_of_a_password_function_is_reported_for_a_node_whatever_its_attributes(cluster: ClusterServers) -> None:
+    errors: list[Exception] = []
+
+    def password() -> str:
+        if errors:
+            raise errors[0]
+        return "any"
+
+    other = next(node for node in cluster.primaries if node is not cluster.primary_of("emq"))
+    with EchoMQ(cluster.url, password=password, patience=0) as mq:
+        mq.connection()
+        errors.append(URLError(TimeoutError()))  # like `SSLError`, it has a `reason`, but that is no text
+        with pytest.raises(DisconnectedError, match="password function raised URLError"):
+            mq.run(jobs.pending_size(cluster.queue_on(other)))

@@ -94,7 +94,8 @@ def read_union(members: list[Member], plain: object) -> object:
         raise NotJsonError(f"it fits none of {', '.join(member.name for member in members)}{reasons}")
     if len(found) > 1:
         closeness = {member: member.closeness(value, given) for member, value in found.items()}
-        found = {member: value for member, value in found.items() if closeness[member] == max(closeness.values())}
+        best = max(closeness.values())
+        found = {member: value for member, value in found.items() if closeness[member] == best}
     first, *others = found.values()
     # Two `TypedDict`s may give the same dict. Comparing the text too tells 1 from 1.0, and a `StrEnum` from its value.
     if all(type(other) is type(first) and is_equal(other, first) and repr(other) == repr(first) for other in others):
