@@ -68,8 +68,10 @@ static void delay(const struct queue *queue, const struct delay *call) {
     } else {
         /* Drop an active id that has no row. */
         if (!row.exists && emq_type_ok(queue, call->active, REDISMODULE_KEYTYPE_ZSET) &&
-            emq_member(queue, call->active, call->id))
+            emq_member(queue, call->active, call->id)) {
             emq_free_reply(RedisModule_Call(queue->ctx, "ZREM", "!ss", call->active, call->id));
+            emq_count_missing(queue, 1);
+        }
         RedisModule_ReplyWithError(queue->ctx, wrong);
     }
     if (row.attempts) emq_free(queue, row.attempts);

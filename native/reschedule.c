@@ -11,7 +11,10 @@ static int move(const struct queue *queue, RedisModuleString *row, RedisModuleSt
         return RedisModule_ReplyWithError(queue->ctx, EMQ_WRONGTYPE);
     bool scheduled = emq_member(queue, schedule, id);
     if (!exists) {
-        if (scheduled) emq_free_reply(RedisModule_Call(queue->ctx, "ZREM", "!ss", schedule, id));
+        if (scheduled) {
+            emq_free_reply(RedisModule_Call(queue->ctx, "ZREM", "!ss", schedule, id));
+            emq_count_missing(queue, 1);
+        }
         return RedisModule_ReplyWithLongLong(queue->ctx, -1);
     }
     if (!scheduled) return RedisModule_ReplyWithError(queue->ctx, "EMQSTATE reschedule not scheduled");

@@ -69,7 +69,8 @@ static struct command spoken;
 /* Calls that may fail harmlessly: on a counter of the wrong type or value, or a `paused` set of the wrong type. */
 static void may_fail(struct bytes name, enum store_reply reply) {
     if (reply == STORE_INTEGER || reply == STORE_WORD) return;
-    if (!bytes_same(name, bytes_of("HINCRBY")) && !bytes_same(name, bytes_of("SISMEMBER")))
+    if (!bytes_same(name, bytes_of("HINCRBY")) && !bytes_same(name, bytes_of("INCRBY")) &&
+        !bytes_same(name, bytes_of("SISMEMBER")))
         store_fault("%.40s fails, and was not to", name.at);
 }
 

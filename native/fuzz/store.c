@@ -262,14 +262,15 @@ static long long hset(struct entry *entry, const struct bytes *words, size_t cou
     return 0;
 }
 
-static enum store_reply hincrby(struct entry *entry, const struct bytes *words, long long *sum) {
-    struct item *item = item_find(entry, words[0]);
+/* A string is one item with an empty name, so this serves both HINCRBY and INCRBY. */
+static enum store_reply increment(struct entry *entry, struct bytes field, struct bytes amount, long long *sum) {
+    struct item *item = item_find(entry, field);
     long long value = 0, by;
     if (item && !integer_of(value_of(item), &value)) return STORE_NO_INTEGER;
-    if (!integer_of(words[1], &by) || __builtin_add_overflow(value, by, sum)) return STORE_NO_INTEGER;
+    if (!integer_of(amount, &by) || __builtin_add_overflow(value, by, sum)) return STORE_NO_INTEGER;
     char text[32];
     snprintf(text, sizeof text, "%lld", *sum);
-    item_put(entry, words[0], bytes_of(text));
+    item_put(entry, field, bytes_of(text));
     return STORE_INTEGER;
 }
 
@@ -300,6 +301,7 @@ static int type_for(struct bytes name) {
         {"HDEL", REDISMODULE_KEYTYPE_HASH}, {"HINCRBY", REDISMODULE_KEYTYPE_HASH},
         {"LPUSH", REDISMODULE_KEYTYPE_LIST}, {"RPUSH", REDISMODULE_KEYTYPE_LIST},
         {"SADD", REDISMODULE_KEYTYPE_SET}, {"SISMEMBER", REDISMODULE_KEYTYPE_SET},
+        {"INCRBY", REDISMODULE_KEYTYPE_STRING}, {"PEXPIRE", REDISMODULE_KEYTYPE_STRING},
     };
     for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
         if (bytes_same(name, bytes_of(types[i].name))) return types[i].type;
@@ -343,7 +345,10 @@ enum store_reply store_call(struct store *store, const struct bytes *words, size
     size_t more = count - 2;
     if (bytes_same(name, bytes_of("ZADD"))) *integer = zadd(entry, rest, more);
     else if (bytes_same(name, bytes_of("HSET"))) *integer = hset(entry, rest, more);
-    else if (bytes_same(name, bytes_of("HINCRBY"))) reply = more == 2 ? hincrby(entry, rest, integer) : STORE_NO_INTEGER;
+    else if (bytes_same(name, bytes_of("HINCRBY")))
+        reply = more == 2 ? increment(entry, rest[0], rest[1], integer) : STORE_NO_INTEGER;
+    else if (bytes_same(name, bytes_of("INCRBY"))) reply = increment(entry, bytes_of(""), rest[0], integer);
+    else if (bytes_same(name, bytes_of("PEXPIRE"))) entry->ends_ms = now_ms + (long long)number_of(rest[0]);
     else if (bytes_same(name, bytes_of("ZREMRANGEBYRANK")))
         *wrote = (*integer = remove_by_rank(entry, (long long)number_of(rest[0]), (long long)number_of(rest[1]))) > 0;
     else if (bytes_same(name, bytes_of("ZREM")) || bytes_same(name, bytes_of("HDEL")))

@@ -148,6 +148,7 @@ def test_claim_drops_ids_without_a_row_and_takes_the_next_job(pair: Pair) -> Non
     assert pair.both(claim(1), claimed)[2] == ids[1].encode()
     assert pair.both(claim(2), claimed)[0] == b"empty"
     assert pair.native.run(jobs.pending_size(pair.native.queue)) == 0
+    assert pair.take_missing() == 4
 
 
 @pytest.mark.leaves_unsound("counters that are none")
@@ -232,11 +233,12 @@ def test_complete_many_returns_a_reply_per_job(pair: Pair) -> None:
     pair.arrange(lambda s: s.execute("ZADD", s.keys.active, FAR, ghost))
     pair.arrange(lambda s: s.run(admin.add_log(s.queue, a, "line")))
     pair.arrange(lambda s: s.execute("SET", s.keys.job(a) + ":lock", "1", "PX", 60_000))
-    tokens = [(a, 1), (b, 2), (gone, 1), (waiting, 0), (ghost, 1), (c, 1), (c, 1), (c, 9), (waiting, 5)]
+    tokens = [(a, 1), (b, 2), (gone, 1), (waiting, 0), (ghost, 1), (c, 1), (c, 1), (c, 9), (waiting, 5), (ghost, 1)]
     stale, idle = b"EMQSTALE complete token mismatch", b"EMQSTATE complete not active"
-    assert pair.both(complete(*tokens)) == [1, stale, 0, idle, 0, 1, 0, 0, stale]
+    assert pair.both(complete(*tokens)) == [1, stale, 0, idle, 0, 1, 0, 0, stale, 0]
     assert pair.native.places(b) == ["active"]
     assert pair.native.execute("HGET", pair.native.keys.base + "metrics:completed", "count") == b"2"
+    assert pair.take_missing() == 1
 
 
 def test_complete_many_stores_results_and_publishes_the_job_ids(pair: Pair, server: Server) -> None:

@@ -101,6 +101,7 @@ def test_reschedule_returns_minus_1_and_drops_an_id_without_a_row(pair: Pair) ->
     pair.arrange(lambda s: s.execute("ZADD", s.keys.schedule, 3, job_id))
     assert pair.both(lambda s: jobs.reschedule(s.queue, job_id, at_ms=5)) == -1
     assert pair.native.places(job_id) == []
+    assert pair.take_missing() == 1
 
 
 def test_reschedule_rejects_a_job_that_is_not_scheduled(pair: Pair) -> None:
@@ -135,6 +136,7 @@ def test_promote_removes_and_counts_ids_without_a_row(pair: Pair) -> None:
     pair.arrange(lambda s: s.execute("DEL", s.keys.job(wrong)))
     assert pair.native.places(job_id) == ["pending"]
     assert pair.native.tokens() == 1
+    assert pair.take_missing() == 3
 
 
 @pytest.mark.slow
@@ -208,6 +210,7 @@ def test_delay_command_drops_an_active_id_without_a_row(pair: Pair) -> None:
     pair.arrange(lambda s: s.execute("ZADD", s.keys.active, FAR, job_id))
     assert str(pair.both(lambda s: jobs.delay(s.queue, job_id, 1, at_ms=5))) == "EMQSTALE job gone"
     assert pair.native.places(job_id) == []
+    assert pair.take_missing() == 1
 
 
 def test_delay_of_a_lane_job_falls_back_to_the_script_after_validation(pair: Pair) -> None:

@@ -173,6 +173,10 @@ class Scene:
         self.execute("ZADD", self.keys.base + place, score, job_id)
         return job_id
 
+    def take_missing(self) -> int:
+        """Return how many ids and schedules were dropped for lack of their data, and clear that count."""
+        return int(self.execute("GETDEL", self.keys.missing) or 0)
+
     def into_lane(self, group: str, *job_ids: str, payload: str = "p") -> None:
         """Write pending jobs into a lane, as an admission would."""
         for job_id in job_ids:

@@ -66,6 +66,12 @@ class Pair:
         assert self.dump(self.native) == before, "it was refused and wrote"
         return str(answer)
 
+    def take_missing(self) -> int:
+        """Check that both have dropped equally many ids without a row. Return that count, and clear it."""
+        count = self.native.take_missing()
+        assert count == self.script.take_missing(), "the command counts otherwise than its script"
+        return count
+
     def left_to_script(self, build: Callable[[Scene], Call[Any]]) -> str:
         """Check that the command refuses the call and writes nothing. Return its fallback message."""
         before = self.dump(self.native)

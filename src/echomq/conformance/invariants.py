@@ -47,6 +47,8 @@ class Snapshot:
     rules: dict[str, bytes] = field(default_factory=dict)
     half_listed: list[str] = field(default_factory=list)
     """The ids that are in only one of the sets `completed` and `completed:ends`, which should have the same members."""
+    missing: bytes | None = None
+    """The count of ids and schedules that were dropped for lack of their data."""
 
     def holding(self, job_id: str) -> list[str]:
         """Return the names of the sets that contain the id. Lanes are named by their key."""
@@ -71,6 +73,7 @@ def read(queue: str, ids: Iterable[str], groups: Iterable[str], execute_all: Exe
                 ("HGETALL", base + "ring:stale"),
                 ("ZRANGE", base + "resting", 0, -1, "WITHSCORES"),
                 ("HGETALL", base + "lanes:rules"),
+                ("GET", base + "missing"),
                 # Compare the two sets of completed jobs on the server. If they were read one after the other, they
                 # could expire between the reads and appear to differ.
                 *(("ZDIFF", 2, base + first, base + second) for first, second in (_COMPLETED, _COMPLETED[::-1])),
@@ -89,6 +92,7 @@ def read(queue: str, ids: Iterable[str], groups: Iterable[str], execute_all: Exe
         stale=_hash(next(replies)),
         resting=_zset(next(replies)),
         rules=_hash(next(replies)),
+        missing=next(replies),
         half_listed=_texts(next(replies)) + _texts(next(replies)),
     )
 
@@ -129,6 +133,8 @@ def breaches(snapshot: Snapshot) -> list[str]:
     out = _place_breaches(snapshot) + _score_breaches(snapshot) + _count_breaches(snapshot) + _lane_breaches(snapshot)
     out += _rule_breaches(snapshot) + _memo_breaches(snapshot)
     out += [f"{job_id} is in only one of completed and completed:ends" for job_id in snapshot.half_listed]
+    if snapshot.missing is not None:
+        out.append(f"the count of ids and schedules that were dropped for lack of their data is {snapshot.missing!r}")
     if len(snapshot.wake) > MAX_WAKES:
         out.append(f"the wake list holds {len(snapshot.wake)} tokens, more than {MAX_WAKES}")
     if set(snapshot.wake) - {b"1"}:

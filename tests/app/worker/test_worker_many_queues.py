@@ -143,8 +143,22 @@ def test_check_queues_returns_only_queues_that_need_work(server: Server) -> None
         for key in (keys("q7").outbox, keys("q8").owed, keys("q9").schedule):
             raw.execute("RPUSH", key, "x")
         raw.execute("HSET", keys("q10").meta, "dead_max", 0)
+        raw.execute("SET", keys("q11").missing, 1)
+        raw.execute("ZADD", keys("q12").dead, 0, "x")
         needs = mq.run(check_queues([keys(queue).pending for queue in QUEUES], "w", heartbeat=False, retention=True))
-    assert needs == [(1, QueueNeed.CLAIM), *((n, QueueNeed.BEAT) for n in range(4, 10)), (10, QueueNeed.RETENTION)]
+    beats, retentions = [(n, QueueNeed.BEAT) for n in range(4, 10)], [(n, QueueNeed.RETENTION) for n in (10, 11)]
+    assert needs == [(1, QueueNeed.CLAIM), *beats, *retentions]
+
+
+@pytest.mark.leaves_unsound("a job is missing")
+@pytest.mark.usefixtures("quick_beats")
+async def test_worker_logs_the_missing_jobs_of_an_idle_queue(server, caplog, monkeypatch):
+    monkeypatch.setattr(bundle, "RETAIN_BEATS", 1)
+    async with Shop(server.url).serving() as shop:
+        await shop.idle()
+        with server.client() as raw:
+            raw.execute("ZADD", keys("q3").schedule, 1, mint())
+        await until(lambda: any(line.startswith("queue q3: 1 job or schedule was dropped") for line in caplog.messages))
 
 
 @pytest.mark.slow

@@ -186,6 +186,7 @@ def test_state_is_absent_for_an_id_without_a_row(scene: Scene) -> None:
     ghost = scene.ghost("pending")
     assert scene.run(metrics.state(scene.queue, ghost)) is State.ABSENT
     scene.run(jobs.claim(scene.queue))
+    assert scene.take_missing() == 1
 
 
 # Bad input

@@ -221,6 +221,7 @@ def test_age_scan_drops_an_id_without_a_row_and_creates_no_row(scene: Scene) -> 
     keep(scene, None, HOUR)
     assert apply(scene) == 1
     assert (scene.row(ghost), dead_ids(scene)) == ({}, [])
+    assert scene.take_missing() == 1
 
 
 @pytest.mark.parametrize("dies", OnDeath)

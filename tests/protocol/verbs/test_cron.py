@@ -96,6 +96,7 @@ def test_due_verb_returns_repeat_and_cron_schedules_and_drops_names_without_a_re
     assert [each.name for each in dues.repeat] == ["m"]
     assert [each.entry.name for each in dues.cron] == ["n"]
     assert [scene.score(kind, "stray") for kind in ("repeat", "cron")] == [None, None]
+    assert scene.take_missing() == 2
 
 
 def test_fire_enqueues_the_job_advances_the_schedule_and_records_history(scene: Scene) -> None:

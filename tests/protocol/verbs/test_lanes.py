@@ -411,6 +411,7 @@ def test_lane_reap_drops_active_ids_without_a_row(scene: Scene) -> None:
     ghost = scene.ghost("active", PAST)
     assert scene.run(lanes.reap(scene.queue, A)) == 0
     assert scene.score("active", ghost) is None
+    assert scene.take_missing() == 1
 
 
 # Bad input

@@ -198,6 +198,7 @@ def test_promote_moves_each_due_job_to_its_lane_or_to_pending(scene: Scene) -> N
     assert scene.places(of_b) == [f"g:{B}:pending"]
     assert ring(scene) == [A, B]
     assert scene.tokens() == 3
+    assert scene.take_missing() == 1
 
 
 def test_promote_does_not_duplicate_a_lane_already_on_the_ring(scene: Scene) -> None:
@@ -221,6 +222,7 @@ def test_claim_drops_a_lane_entry_without_a_row_and_takes_the_next_job(scene: Sc
     scene.execute("DEL", scene.keys.job(ghost))
     assert [job.id for job in scene.run(jobs.claim_many(scene.queue, 9)).jobs] == [job_id]
     assert active_jobs(scene) == {A: b"1"}
+    assert scene.take_missing() == 1
 
 
 def test_lane_job_without_a_payload_becomes_dead_and_does_not_use_the_limit(scene: Scene) -> None:

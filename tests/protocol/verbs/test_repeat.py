@@ -79,6 +79,7 @@ def test_due_verb_returns_the_most_overdue_schedules_first_up_to_its_limit(scene
 def test_due_verb_drops_a_schedule_name_without_a_record(scene: Scene) -> None:
     scene.execute("ZADD", scene.keys.repeat, 5, "stray")
     assert scene.run(repeat.due(scene.queue, now_ms=9)) == ()
+    assert scene.take_missing() == 1
     assert scene.dump() == {}
 
 
@@ -89,6 +90,7 @@ def test_advance_sets_the_next_run_or_drops_a_name_without_a_record(scene: Scene
     scene.execute("DEL", scene.keys.repeat_record("n"))
     assert scene.run(repeat.advance(scene.queue, "n", next_run_ms=78)) is False
     assert scene.execute("EXISTS", scene.keys.repeat) == 0
+    assert scene.take_missing() == 1
 
 
 def test_upsert_computes_first_in_ms_from_server_time(scene: Scene) -> None:

@@ -115,6 +115,7 @@ def test_keep_leases_renews_valid_leases_and_reports_the_rest_as_lost(scene: Sce
     assert locks == [b"1", None, None, None, None]
     assert now <= scene.execute("PEXPIRETIME", f"{scene.keys.job(live)}:lock") - 4 * HOUR <= scene.now_ms()
     assert scene.snapshot().rows.keys() == {live, stale, waiting}
+    assert scene.take_missing() == 1
 
 
 def test_renewed_lease_is_not_swept_or_reaped(scene: Scene) -> None:

@@ -58,19 +58,22 @@ def _claim_ghost(scene: ScenarioQueue) -> None:
     scene.expect("the row of a missing job", scene.row(ghosts[0]), {})
 
 
-@scenario("ghosts_elsewhere", "Any verb that finds an id without a row drops it and creates nothing.", strays=True)
+@scenario("ghosts_elsewhere", "Any verb that finds an id without a row drops it and creates no job.", strays=True)
 def _ghosts(scene: ScenarioQueue) -> None:
+    def keys_left() -> list[str]:
+        return [name for name in scene.existing_keys() if name != "missing"]  # a native module before 0.10 has no count
+
     ghost = scene.mint()
     for verb, call in (("sweep", jobs.sweep(scene.queue, max_stalled=1)), ("reap", jobs.reap(scene.queue))):
         scene.raw("ZADD", scene.keys.active, 1_000, ghost)
         scene.run(call)
-        scene.expect(f"the keys left by {verb}", scene.existing_keys(), [])
+        scene.expect(f"the keys left by {verb}", keys_left(), [])
     scene.raw("ZADD", scene.keys.active, scene.now_ms() + LEASE_MS, ghost)
     scene.run(jobs.complete(scene.queue, ghost, 1))
-    scene.expect("the keys left by complete", scene.existing_keys(), [])
+    scene.expect("the keys left by complete", keys_left(), [])
     scene.raw("ZADD", scene.keys.active, scene.now_ms() + LEASE_MS, ghost)
     scene.run(jobs.extend(scene.queue, ghost, 1))
-    scene.expect("the keys left by extend", scene.existing_keys(), [])
+    scene.expect("the keys left by extend", keys_left(), [])
 
 
 @scenario("claim_payload", "A row without a payload never reaches a handler.")

@@ -10,6 +10,12 @@ from echomq.protocol.verbs.repeat import Due, Fired, Firing, Registration
 _EVERY_MS = 60_000
 
 
+def _expect_one_missing(scene: ScenarioQueue) -> None:
+    """Check that the dropped name was counted, and clear the count, which the invariants would otherwise report."""
+    scene.expect("the count of missing jobs and schedules", scene.raw("GET", scene.keys.missing), b"1")
+    scene.raw("DEL", scene.keys.missing)
+
+
 def _register(scene: ScenarioQueue, name: str, first_run_ms: int, *, every_ms: int = _EVERY_MS) -> bool:
     scene.key(f"repeat:{name}")
     call = repeat.register(scene.queue, name, every_ms=every_ms, template=b"tick", first_run_ms=first_run_ms)
@@ -83,6 +89,7 @@ def _due(scene: ScenarioQueue) -> None:
     early = Due("early", "1000", _EVERY_MS, b"tick")
     scene.expect("the due schedules", dues, [(early, Due("middle", "2000", _EVERY_MS, b"tick")), (early,)])
     scene.expect("the score of a name without a record", scene.score("repeat", "stray"), None)
+    _expect_one_missing(scene)
 
 
 @scenario(
@@ -99,6 +106,7 @@ def _advance(scene: ScenarioQueue) -> None:
         False,
     )
     scene.expect("the repeat set", scene.zset(scene.keys.repeat), {})
+    _expect_one_missing(scene)
 
 
 @scenario("fire_once", "Each period fires once, however many workers race for it; the others are told that they lost.")
@@ -153,6 +161,7 @@ def _fire_lost(scene: ScenarioQueue) -> None:
     scene.expect(
         "the pending and repeat sets", (scene.members(scene.keys.pending), scene.zset(scene.keys.repeat)), ([], {})
     )
+    _expect_one_missing(scene)
 
 
 @scenario(

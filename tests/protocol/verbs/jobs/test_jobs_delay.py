@@ -115,6 +115,7 @@ def test_promote_drops_and_counts_a_scheduled_id_without_a_row(scene: Scene) -> 
     assert scene.row(ghost) == {}
     assert scene.places(job_id) == ["pending"]
     assert scene.tokens() == 1
+    assert scene.take_missing() == 1
 
 
 def test_reschedule_moves_only_scheduled_jobs(scene: Scene) -> None:
@@ -136,6 +137,7 @@ def test_reschedule_moves_only_scheduled_jobs(scene: Scene) -> None:
 def test_reschedule_drops_an_id_without_a_row(scene: Scene) -> None:
     ghost = scene.ghost("schedule", 1)
     assert scene.run(jobs.reschedule(scene.queue, ghost, delay_ms=5)) is Rescheduling.GONE
+    assert scene.take_missing() == 1
     assert scene.dump() == {}
 
 

@@ -96,6 +96,7 @@ def test_settling_an_active_id_without_a_row_drops_it(scene: Scene, verb: str) -
     ghost = scene.ghost("active", 10**13)
     outcome = scene.outcome(settlements(scene.queue, ghost, 1)[verb])
     assert outcome in (Completion.GONE, Extension.GONE) or str(outcome).startswith(f"{verb} {ghost}")
+    assert scene.take_missing() == 1
     assert scene.dump() == {}
 
 

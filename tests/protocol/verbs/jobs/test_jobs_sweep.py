@@ -110,6 +110,7 @@ def test_reap_and_sweep_drop_active_ids_without_a_row(scene: Scene, verb: str) -
         assert scene.run(jobs.sweep(scene.queue, max_stalled=2)) == Sweep((job_id,), ())
     assert [scene.places(i) + list(scene.row(i)) for i in ghosts] == [[], []]
     assert scene.tokens() == 1
+    assert scene.take_missing() == 2
 
 
 def test_sweep_drops_an_active_id_whose_row_is_not_a_hash(scene: Scene) -> None:
@@ -120,6 +121,7 @@ def test_sweep_drops_an_active_id_whose_row_is_not_a_hash(scene: Scene) -> None:
     assert scene.run(jobs.sweep(scene.queue)) == Sweep((), ())
     assert scene.execute("ZCARD", scene.keys.active) == 0
     scene.execute("DEL", scene.keys.job(job_id))
+    assert scene.take_missing() == 1
 
 
 @pytest.mark.table

@@ -1,4 +1,4 @@
-"""The table of a worker's duties, and the jobs that probe them. `measures.py` has the three kinds of rows.
+"""The table of a worker's duties, and the jobs that probe them. `measures.py` has the four kinds of rows.
 
 The probes are in the loaded queue, and have a priority unless their duty says otherwise.
 """
@@ -9,15 +9,16 @@ import time
 from echomq import Failure, Hours, Snooze, Success, admin, current_job, flow, jobs
 from echomq.protocol.keys import keys
 from echomq.runtime.maintenance.heartbeat import HEARTBEAT_S
-from support.faults.timeliness.measures import Observed, Recurring, Timed
+from support.faults.timeliness.measures import Logged, Observed, Recurring, Timed
 
 URGENT = {"priority": 100}
 LEASE_S = 3
-OLDEST_DEAD, ABANDONED = "JOB00000000001", "JOB00000000002"
+WITHOUT_ROW, OLDEST_DEAD, ABANDONED = "JOB00000000000", "JOB00000000001", "JOB00000000002"
 
 
 async def prepare(app):
-    """Store what the `Observed` duties work on: a dead job, a dead worker's job and a schedule."""
+    """Store what the duties without probes need: a dead job, a missing job, a dead worker's job and a schedule."""
+    await (await app.mq.aconnection()).execute("ZADD", keys("a").pending, 0, WITHOUT_ROW)
     await app.mq.queue("a").aset(keep_dead=0)
     await app.mq.arun(jobs.enqueue("a", OLDEST_DEAD, b""))
     await app.mq.arun(admin.cancel_job("a", OLDEST_DEAD))
@@ -112,6 +113,7 @@ def score_s(raw, key, member):
 DUTIES = {
     "heartbeat": Observed(heartbeat_due, bound_s=2),
     "purge": Observed(lambda raw, began: raw.execute("EXISTS", keys("a").job(OLDEST_DEAD)) and began),
+    "report of missing jobs": Logged("a: 1 job or schedule was dropped"),
     "recovery": Observed(lambda raw, _: score_s(raw, keys("a").active, ABANDONED), bound_s=2.5),
     "plain interval": Observed(lambda raw, _: score_s(raw, keys("a").repeat, "plain")),  # its runs have no priority
     "interval": Recurring(lambda app, probe: app.note.every(seconds=1, name=probe).aregister(probe)),

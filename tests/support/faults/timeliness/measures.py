@@ -1,8 +1,9 @@
-"""The three ways to measure a duty. Each `measure` returns the worst lateness, in seconds."""
+"""The four ways to measure a duty. Each `measure` returns the worst lateness, in seconds."""
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -32,6 +33,7 @@ class Trial:
     began: float
     done: dict[str, list[float]]
     """The times at which each probe has run."""
+    log: list[logging.LogRecord]
 
     async def sleep_until(self, seconds: float) -> None:
         await asyncio.sleep(self.began + seconds - time.time())
@@ -68,6 +70,19 @@ class Recurring:
         await self.start(trial.app, name)
         await trial.sleep_until(LOAD_S)
         return max(later - earlier for earlier, later in pairwise([trial.began, *trial.done[name], time.time()])) - 1
+
+
+@dataclass(frozen=True)
+class Logged:
+    """A worker must log a line with these words when it starts."""
+
+    words: str
+    bound_s: float = BOUND_S
+
+    async def measure(self, trial: Trial, name: str, bound_s: float) -> float:
+        await trial.sleep_until(LOAD_S)
+        times = (record.created for record in trial.log if self.words in record.getMessage())
+        return min(times, default=time.time()) - trial.began
 
 
 @dataclass(frozen=True)

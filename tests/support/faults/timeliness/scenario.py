@@ -26,7 +26,7 @@ def check_duties(load: Load, world: World) -> None:
         await load.send(app)
 
     async def measure(app):
-        trial = Trial(app, world.raw, time.time(), done)
+        trial = Trial(app, world.raw, time.time(), done, world.log)
         return await asyncio.gather(*(DUTIES[name].measure(trial, name, bound_s) for name, bound_s in bounds_s.items()))
 
     world.network.move_workers_away(load.distance_ms)

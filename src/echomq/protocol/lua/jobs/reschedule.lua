@@ -18,7 +18,8 @@ refused = check_job_id(ARGV[1])
 if refused then return refused end
 local schedule = base .. 'schedule'
 if redis.call('EXISTS', row_of(ARGV[1])) == 0 then
-  redis.call('ZREM', schedule, ARGV[1])
+  -- @include count_missing
+  count_missing(redis.call('ZREM', schedule, ARGV[1]))
   return -1
 end
 if not redis.call('ZSCORE', schedule, ARGV[1]) then

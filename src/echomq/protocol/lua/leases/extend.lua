@@ -10,7 +10,8 @@ local deadline, refused = lease_until('extend', ARGV[3])
 if not deadline then return refused end
 local row = read_row(ARGV[1], 'attempts')
 if not row then
-  redis.call('ZREM', KEYS[1], ARGV[1])
+  -- @include count_missing
+  count_missing(redis.call('ZREM', KEYS[1], ARGV[1]))
   return -1
 end
 if row[1] ~= ARGV[2] then return redis.error_reply('EMQSTALE extend token mismatch') end

@@ -15,7 +15,10 @@ local lost = {}
 for i = 3, #ARGV, 2 do
   local id = ARGV[i]
   local row = read_row(id, 'attempts')
-  if not row then redis.call('ZREM', KEYS[1], id) end
+  if not row then
+    -- @include count_missing
+    count_missing(redis.call('ZREM', KEYS[1], id))
+  end
   if row and row[1] == ARGV[i + 1] and redis.call('ZSCORE', KEYS[1], id) then
     redis.call('ZADD', KEYS[1], 'XX', deadline, id)
   else

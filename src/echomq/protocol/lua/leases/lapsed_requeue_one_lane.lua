@@ -14,7 +14,8 @@ local reaped, claimable = 0, 0
 for _, id in ipairs(redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', now, 'LIMIT', 0, ARGV[2])) do
   local row = read_row(id, 'state', 'group')
   if not row then
-    redis.call('ZREM', KEYS[1], id)
+    -- @include count_missing
+    count_missing(redis.call('ZREM', KEYS[1], id))
   elseif row[2] == ARGV[1] then
     claimable = claimable + leave_place(id, row[2], 'active')
     claimable = claimable + make_pending(id, row[2])

@@ -24,7 +24,10 @@ local lost, cancelled, forgotten, worker = {}, {}, {}, string.match(ARGV[3], '^b
 for i = 4, #ARGV, 2 do
   local id, token = ARGV[i], ARGV[i + 1]
   local row = read_row(id, 'attempts', 'cancel', 'started')
-  if not row then redis.call('ZREM', KEYS[1], id) end
+  if not row then
+    -- @include count_missing
+    count_missing(redis.call('ZREM', KEYS[1], id))
+  end
   if worker and row and (runs_elsewhere(row[3], token, worker) or (tonumber(row[1] or nil) or 0) < tonumber(token)) then
     lost[#lost + 1], forgotten[#forgotten + 1] = id, id
   elseif row and row[1] == token and redis.call('ZSCORE', KEYS[1], id) then

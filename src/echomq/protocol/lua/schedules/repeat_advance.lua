@@ -8,7 +8,8 @@
 -- @include parse_number
 if not parse_number(ARGV[2]) then return redis.error_reply('ERR advance next must be a non-negative integer') end
 if redis.call('EXISTS', KEYS[1] .. ':' .. ARGV[1]) == 0 then
-  redis.call('ZREM', KEYS[1], ARGV[1])
+  -- @include count_missing
+  count_missing(redis.call('ZREM', KEYS[1], ARGV[1]))
   return 0
 end
 redis.call('ZADD', KEYS[1], ARGV[2], ARGV[1])

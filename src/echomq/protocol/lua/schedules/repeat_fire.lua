@@ -23,7 +23,8 @@ if refused then return refused end
 local record = KEYS[1] .. ':' .. ARGV[1]
 local score = redis.call('ZSCORE', KEYS[1], ARGV[1])
 if not score or redis.call('EXISTS', record) == 0 then
-  redis.call('ZREM', KEYS[1], ARGV[1])
+  -- @include count_missing
+  count_missing(redis.call('ZREM', KEYS[1], ARGV[1]))
   return { 'lost', -1 }
 end
 score = tonumber(score)

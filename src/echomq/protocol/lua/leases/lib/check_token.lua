@@ -5,7 +5,8 @@
 local function check_token(verb, id, token, ...)
   local row = read_row(id, 'attempts', ...)
   if not row then
-    redis.call('ZREM', base .. 'active', id)
+    -- @include count_missing
+    count_missing(redis.call('ZREM', base .. 'active', id))
     return nil, redis.error_reply('EMQSTALE job gone')
   end
   if row[1] ~= token then return nil, redis.error_reply('EMQSTALE ' .. verb .. ' token mismatch') end

@@ -31,7 +31,10 @@ local function complete_batch(args, first, last, answers)
     local id, at, answer = ids[i], first + 4 * i - 4, nil
     local stored = not taken[id] and read_row(id, 'attempts', 'group', 'parent', 'dedup')
     if not stored then
-      if leases[i] and not taken[id] then out_count, out[out_count + 1] = out_count + 1, id end
+      if leases[i] and not taken[id] then
+        -- @include count_missing
+        count_missing(redis.call('ZREM', base .. 'active', id))
+      end
       answer = 0
     elseif stored[1] ~= args[at + 1] then
       answer = 'EMQSTALE complete token mismatch'
