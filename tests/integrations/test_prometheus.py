@@ -97,6 +97,8 @@ def test_a_scrape_has_every_metric(server: Server, queue: str) -> None:
     }
     assert {key: found[key] for key in right} == right
     assert [paused[name, queue] for name in ("paused", "claimable_jobs", "oldest_age_seconds")] == [1, 0, 0]
+    assert found["held_age_seconds", queue] == found["missing_jobs", queue] == 0
+    assert paused["held_age_seconds", queue] >= found["oldest_age_seconds", queue]
 
 
 def test_no_counter_falls_when_jobs_are_retried_removed_or_drained(server: Server, queue: str) -> None:

@@ -165,7 +165,7 @@ def show_details(
     if row:
         stored = {"runs": "attempts", "failures": "failures", "stalled": "stalled"}
         fields.append(("attempts", str(job.attempt)))
-        if max_attempts := max_attempts_of(details, chosen_app.functions()):
+        if max_attempts := max_attempts_of(details.payload, chosen_app.functions()):
             fields.append(("max attempts", f"{max_attempts:,}"))
         fields += [(label, row[name].text if name in row else "0") for label, name in stored.items()]
     if details.lock_ms is not None:
@@ -313,7 +313,7 @@ def details_json(
         **as_json(job, info, payload=payload),
         "now_ms": job.now_ms,
         "position": details.position,
-        "max_attempts": max_attempts_of(details, chosen_app.functions()),
+        "max_attempts": max_attempts_of(details.payload, chosen_app.functions()),
         "lock_ms": details.lock_ms,
         "held_by": info.worker if job.state is State.ACTIVE else None,
         "result_kept_ms": details.result_ms,

@@ -143,4 +143,4 @@ def _over_time(runs: JobHistory, period: str) -> Html:
 
 def _numbers(point: HistoryPoint) -> list[object]:
     times = (point.mean_wait, point.max_wait, point.mean_run, point.max_run)
-    return [*map(number, (point.completed, point.failed, point.dead)), f"{point.rate * 60:,.2f}", *map(duration, times)]
+    return [*map(number, (point.completed, point.failed, point.dead)), f"{point.rate * 60:,.1f}", *map(duration, times)]

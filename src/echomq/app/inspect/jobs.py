@@ -30,7 +30,7 @@ from echomq.protocol.errors import ServerError, cause_first, failed_children
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State
 from echomq.protocol.views import lane_view, queue_view
-from echomq.protocol.views.job_details import FailedAttempt, JobDetails, details
+from echomq.protocol.views.job_details import FailedAttempt, Field, JobDetails, details
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.lane_view import LaneView
 from echomq.protocol.views.memo_view import Recorded, recorded
@@ -223,9 +223,9 @@ def info_of_details(
     return replace(info, failed_attempts=failed, steps=steps, timeline=timeline(seen, entries)).internal_attach(why)
 
 
-def max_attempts_of(seen: JobDetails, functions: Mapping[str, Any]) -> int | None:
+def max_attempts_of(payload: Field | None, functions: Mapping[str, Any]) -> int | None:
     """Return the `max_attempts` that a job was sent with, or else its function's. Return None if neither is known."""
-    envelope = seen.payload and envelope_of(seen.payload.value)
+    envelope = payload and envelope_of(payload.value)
     if not isinstance(envelope, Envelope) or envelope.forward is not None:
         return None
     function = functions.get(envelope.job)

@@ -261,6 +261,16 @@ class QueueOverview:
         return 0 if head is None else max(0, self.seen.now_ms - head)
 
     @property
+    def missing_warning(self) -> str | None:
+        """The warning that jobs or schedules were dropped for lack of their data, or None if none were."""
+        return queue_view.missing_warning(self.queue, self.seen.missing) if self.seen.missing else None
+
+    @property
+    def held_age_ms(self) -> int | None:
+        """How long the oldest job that a pause or a limit holds back has been due, or None if none is held back."""
+        return max((self.age_ms(hold) or 0 for hold in self.holds), default=None)
+
+    @property
     def dead_warning(self) -> str | None:
         """If dead jobs pile up, a sentence with their number and the command that limits how many are kept."""
         return queue_view.dead_warning(self.queue, self.seen.dead) if self.seen.dead_pile_up else None

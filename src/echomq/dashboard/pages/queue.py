@@ -22,10 +22,11 @@ def page(visit: Visit) -> Page:
     if queue.error:
         return Page(short(name), page_parts.note("This queue cannot be read.", cut(queue.error, 600)), place="")
     body = html(
-        '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}{}{}{}{}{}',
+        '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}{}{}{}{}{}{}',
         _verdict(queue),
         html('<a class="button" href="{}">Show jobs</a>', visit.url("jobs", queue=name))
         + page_parts.pause_button(visit, "queue", name, paused=queue.paused, queue=name),
+        failures.missing_note(queue) if queue.missing else None,
         failures.trouble_note(visit, queue) if queue.trouble else None,
         join(failures.blocked_notes(visit, [queue])),
         queue.dead_warning and page_parts.note("Dead jobs are piling up.", cut(queue.dead_warning, 400), bad=False),
