@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from datetime import UTC, datetime, timedelta, timezone
 from fractions import Fraction
 from zoneinfo import ZoneInfo
@@ -10,8 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from echomq import EchoMQ, Fixed, InvalidInputError, Snooze, current_job
+from echomq import EchoMQ, Fixed, InvalidInputError, Retry, Snooze, current_job
+from echomq.app import times
 from echomq.app.times import instant_ms, span_ms
+from echomq.identity.once import Once
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -141,3 +144,37 @@ def test_pandas_nat_is_rejected_with_a_specific_error() -> None:
     for use in (remind.at, remind.s):
         with pytest.raises(InvalidInputError, match=r"pandas\.NaT.*a missing time"):
             use(NaTType(1, 1, 1))
+
+
+@pytest.fixture
+def no_earlier_warnings(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(times, "_timestamp_warnings", Once())
+
+
+@pytest.mark.usefixtures("no_earlier_warnings")
+@pytest.mark.parametrize(
+    ("what", "use"),
+    [
+        ("after", work.after),
+        ("after", lambda stamp: work.after(timedelta(seconds=stamp))),
+        ("after", lambda stamp: Retry(after=stamp)),
+        ("Snooze", Snooze),
+        ("Snooze", lambda stamp: Snooze(milliseconds=stamp * 1_000)),
+        ("expires", lambda stamp: work.options(expires=stamp)),
+    ],
+)
+def test_timestamp_as_a_duration_gets_one_warning(what, use, caplog: pytest.LogCaptureFixture) -> None:
+    use(time.time() + 60)
+    use(int(time.time()) - 60)
+    (warning,) = caplog.messages
+    assert warning.startswith(what)
+    assert "timestamp" in warning
+
+
+@pytest.mark.usefixtures("no_earlier_warnings")
+@pytest.mark.parametrize("seconds", [60, 10**9, 2**32 - 1, 100 * 365 * 86_400])
+def test_duration_that_is_far_from_the_current_timestamp_gets_no_warning(
+    seconds: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    assert Snooze(seconds).delay_ms == seconds * 1_000
+    assert caplog.messages == []

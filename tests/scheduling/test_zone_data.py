@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import sys
 import zoneinfo
+from datetime import UTC, datetime
 from importlib.resources import files
 
 import pytest
 
 from echomq import Cron, EchoMQ, Hours
+from echomq.app import times
 from echomq.scheduling import time_zones
 from echomq.scheduling.zone_data import outdated_warning, warn_once_if_outdated
 from support.apps import burst, live_worker
@@ -21,6 +24,7 @@ def forget_zones():
     zoneinfo.ZoneInfo.clear_cache(only_keys=[OUTDATED])
     time_zones._zone.cache_clear()
     warn_once_if_outdated.cache_clear()
+    times._check_zone_data.cache_clear()
 
 
 @pytest.fixture(autouse=True)
@@ -96,6 +100,32 @@ def test_worker_warns_once_of_the_zone_of_hours(mq, caplog):
     mq.enqueue_many([call.s(), call.s()])
     burst(mq)
     assert len(warnings_in(caplog)) == 1
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda job, when: job.at(when),
+        lambda job, when: job.after(hours=1).enqueue().reschedule(when),
+        lambda job, when: job.every(hours=1, name="hourly", anchor=when),
+        lambda job, when: job.cron("@daily", name="daily", tz="UTC", end=when),
+    ],
+    ids=["at", "reschedule", "anchor", "end"],
+)
+def test_datetime_in_an_outdated_zone_gets_one_warning(mq, caplog, use):
+    remind = mq.job(name="remind")(lambda: None)
+    for zone in (UTC, zoneinfo.ZoneInfo("America/Denver")):
+        use(remind, datetime(2090, 7, 1, tzinfo=zone))
+    assert caplog.messages == []
+    for day in (1, 2):
+        use(remind, datetime(2090, 7, day, tzinfo=zoneinfo.ZoneInfo(OUTDATED)))
+    assert len(warnings_in(caplog)) == 1
+
+
+def test_datetime_with_a_zone_can_be_sent_when_nothing_can_be_imported_as_at_exit(mq, monkeypatch):
+    monkeypatch.setitem(sys.modules, "echomq.scheduling.zone_data", None)
+    when = datetime(2090, 7, 1, tzinfo=zoneinfo.ZoneInfo(OUTDATED))
+    assert mq.job(name="remind")(lambda: None).at(when).enqueue().info().due == when
 
 
 @pytest.mark.slow
