@@ -48,6 +48,13 @@ def test_eventbridge_expression_error_suggests_the_equivalent_cron_line(theirs: 
         ("0 9 ? * MON-FRI", ""),
         ("0 9 ? * FRI#3", ""),
         ("0 9 1-7 * *", ""),
+        ("* * * * * */5", "write '*/5 * * * * *'"),
+        ("*/15 9 * * * */2", "write '*/2 */15 9 * * *'"),
+        ("* * * * * */1", ""),
+        ("* 30 * * * */2", ""),  # 30 cannot be an hour, so the seconds do come first
+        ("0 0 9 * * */2", ""),
+        ("* * * * */2", ""),
+        ("*/5 * * * * *", ""),
     ],
 )
 def test_ambiguous_cron_line_is_accepted_with_a_warning(
@@ -66,6 +73,28 @@ def test_list_suggested_for_a_day_or_a_weekday_has_the_same_times_and_no_warning
     times = Cron(line).preview(60)
     assert Cron(ast.literal_eval(caplog.messages[0].partition("write the list ")[2])).preview(60) == times
     assert len(caplog.messages) == 1
+
+
+@pytest.mark.parametrize(
+    ("theirs", "ours"),
+    [
+        ("* * * * * */10", "*/10 * * * * *"),
+        ("* * * * mon */5", "*/5 * * * * mon"),
+        ("*/2 * 31 * * */30", "*/30 */2 * 31 * *"),
+    ],
+)
+def test_invalid_line_with_the_seconds_last_is_refused_with_the_right_line(
+    theirs: str, ours: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with pytest.raises(InvalidInputError, match=f"seconds.*write {re.escape(repr(ours))}"):
+        Cron(theirs)
+    assert Cron(ours).preview(1)
+    assert caplog.messages == []
+
+
+def test_line_that_is_invalid_in_both_orders_gets_no_advice_to_move_the_seconds() -> None:
+    with pytest.raises(InvalidInputError, match=r"'\*/90' as its weekday"):
+        Cron("* * * * * */90")
 
 
 @pytest.mark.slow
