@@ -26,6 +26,6 @@ async def send_receipt(to: str, cents: int) -> None:
     print(f"to {to}: you paid {cents / 100:.2f}", flush=True)
 
 
-@mq.job(queue="orders", schedule=Cron("@daily"))
+@mq.job(queue="orders", schedule=Cron("@daily", tz="UTC"))
 async def forget_old_keys() -> None:
     await outbox.aforget(timedelta(days=90))
