@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from unittest.mock import create_autospec
+import pydoc
+from datetime import UTC, datetime
+from functools import partial
+from unittest.mock import Mock, create_autospec
 
 import pytest
 
-from echomq import EchoMQ, Retry, Worker, chain, current_job, mint
-from echomq.errors import EchoMQError
+from echomq import CatchUp, Cron, EchoMQ, Every, Retry, Worker, chain, current_job, mint
+from echomq.errors import EchoMQError, InvalidInputError, JobDefinitionError
 from support.apps import burst
 from support.subprocesses import cli, python
 
@@ -27,6 +30,13 @@ def test_celery_style_names_and_options_raise_with_the_echomq_equivalent() -> No
         (send, "run", "call it.*mq.eager"),
         (send.s(), "delay", "enqueue"),
         (mq.handle(mint()), "revoke", "cancel"),
+        (send, "kiq", "aenqueue"),
+        (mq, "add_job", "every.*cron.*register"),
+        (mq, "scheduled_job", "schedule="),
+        (mq, "get_jobs", "mq.schedules"),
+        (mq, "remove_job", "cancel.*remove"),
+        (mq, "reschedule_job", "register.*reschedule"),
+        (mq, "start", "Worker"),
     ):
         with pytest.raises(AttributeError, match=f"{name}.*{way}"):
             getattr(thing, name)
@@ -49,6 +59,29 @@ def test_user_code_can_still_define_task_and_delay_attributes() -> None:
     assert create_autospec(EchoMQ).job
     send.delay = send.enqueue
     assert (Mine().task, Mine.task, send.delay) == ("mine", "mine", send.enqueue)
+    assert "task" in dir(Mine())
+    assert "delay" in dir(send)
+
+
+def test_dir_and_strict_mocks_omit_the_names_that_only_give_advice() -> None:
+    mq = EchoMQ()
+    send = mq.job(name="send")(lambda: None)
+    for thing, missing, existing in (
+        (mq, "task", "job"),
+        (send, "delay", "enqueue"),
+        (send.s(), "delay", "enqueue"),
+        (mq.handle(mint()), "revoke", "cancel"),
+        (send.every(60, name="often"), "enqueue", "register"),
+    ):
+        assert (missing in dir(thing), existing in dir(thing)) == (False, True)
+    for mock in (create_autospec(send), Mock(spec_set=send)):
+        mock.enqueue()
+        with pytest.raises(AttributeError, match="delay"):
+            mock.delay()
+
+
+def test_help_of_a_class_says_that_an_advised_name_does_not_exist() -> None:
+    assert "Does not exist: decorate the function with @mq.job" in pydoc.plain(pydoc.render_doc(EchoMQ))
 
 
 ADVICE = {
@@ -58,13 +91,22 @@ ADVICE = {
     "throws dont_autoretry_for": "discard_on",
     "retry_when": "Retry or Discard",
     "ttl max_age _expires": "use expires",
+    "ttl": "expires for RQ.*result_ttl for SAQ",
+    "rate_limit": r"lane_rate=.*lane_by.*each value.*set\(rate=",
+    "retry_delay": "backoff=",
+    "context": "current_job",
+    "max_instances": "overlap=",
+    "misfire_grace_time": "expires=",
+    "run_date": r"\.at\(",
+    "jobstores": "server",
+    "ssl_ca_certs": "in the URL",
     "failure_ttl": "--keep-dead-for",
     "result_expires": "use result_ttl",
     "at_front": "priority=1",
     "depends_on": "chain",
     "task_id job_id": "own_id=",
     "_job_id": "dedup=.*own_id=",
-    "actor_name": "name=",
+    "actor_name task_name": "name=",
     "time_limit job_timeout": "async function.*only timeout",
     "queue_name _queue_name task_routes": "queue=",
     "headers": "use meta",
@@ -84,6 +126,60 @@ def test_option_of_another_queue_gets_its_advice_wherever_it_is_passed(keywords)
         for call in (mq.job, send.options, EchoMQ):
             with pytest.raises(TypeError, match=f"'{keyword}'; (?!did you mean|valid keywords).*{ADVICE[keywords]}"):
                 call(**{keyword: 1})
+
+
+LATER = datetime(2090, 1, 1, tzinfo=UTC)
+
+
+def ways_to_schedule():
+    send = EchoMQ().job(name="send")(lambda: None)
+    at_run_time = [partial(send.every, 60, name="often"), partial(send.cron, "@daily", name="daily")]
+    return [*at_run_time, partial(Every, 60), partial(Cron, "@daily")]
+
+
+@pytest.mark.parametrize(
+    ("keyword", "option", "value"),
+    [
+        ("max_instances", "overlap", "skip"),
+        ("coalesce", "catch_up", CatchUp.all(10)),
+        ("next_run_time", "start", LATER),
+        ("next_run_time", "paused", True),
+        ("start_date", "start", LATER),
+        ("end_date", "end", LATER),
+        ("id", "name", "poll"),
+        ("job_id", "name", "poll"),
+    ],
+)
+def test_apschedulers_keyword_is_refused_with_an_option_that_every_schedule_accepts(keyword, option, value):
+    for schedule in ways_to_schedule():
+        with pytest.raises((TypeError, InvalidInputError), match=f"{keyword}.* {option}="):
+            schedule(**{keyword: "poll"})
+        assert schedule(**{option: value}).text
+
+
+def test_schedule_at_run_time_says_where_arguments_and_send_options_go():
+    for schedule in ways_to_schedule()[:2]:
+        for keyword, way in (("args", "register"), ("max_attempts", "options"), ("misfire_grace_time", "@mq.job")):
+            with pytest.raises(TypeError, match=rf"{keyword}.*{way}\("):
+                schedule(**{keyword: 1})
+
+
+def test_errors_of_a_schedule_suggest_no_option_that_it_refuses():
+    with pytest.raises(TypeError, match=r"timezone.*remove it"):
+        Every(60, timezone="UTC")
+    with pytest.raises(TypeError, match="did you mean tz"):
+        Every(60, timezone="UTC", exclude="2090-01-01")
+    with pytest.raises(TypeError, match=r"valid keywords are (?!.*id\b)"):
+        Cron("@daily", hour=3)
+    assert Every(60, id=None, own_id=None).text
+
+
+def test_bound_method_is_refused_with_the_advice_to_look_up_its_object():
+    class Bot:
+        def remind(self): ...
+
+    with pytest.raises(JobDefinitionError, match=r"remind.*by an id"):
+        EchoMQ().job(Bot().remind)
 
 
 def test_only_a_typo_gets_a_suggestion():
