@@ -1,0 +1,87 @@
+"""If a change misses a schedule because `queue=` was omitted, the log names the queue that has the schedule."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Any
+
+import pytest
+
+from echomq import EchoMQ, InvalidInputError
+from support.servers import Server
+
+
+def warned(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [text for name, level, text in caplog.record_tuples if (name, level) == ("echomq", logging.WARNING)]
+
+
+def subscribe(mq: EchoMQ, queue: str) -> None:
+    """Register the schedule `ada` in `queue`, in an app whose default queue has a job too."""
+    mq.job(name="cleanup")(lambda: None)
+    mq.job(name="digest", queue=queue)(lambda: None).cron("0 8 * * *", name="ada", tz="UTC").register()
+
+
+@pytest.mark.parametrize("method", ["cancel", "pause", "resume", "acancel", "apause", "aresume"])
+def test_missed_schedule_is_unchanged_and_the_log_names_its_queue(
+    mq: EchoMQ, queue: str, method: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    subscribe(mq, f"{queue}-mail")
+    actual, is_paused = mq.schedule("ada", queue=f"{queue}-mail"), method.endswith("resume")
+    if is_paused:
+        actual.pause()
+    result = getattr(mq.schedule("ada"), method)()
+    assert (asyncio.run(result) if method.startswith("a") else result) is False
+    assert actual.info().paused is is_paused
+    (message,) = warned(caplog)
+    assert all(part in message for part in ("'ada'", f"'{queue}-mail'", "queue="))
+
+
+def test_nothing_is_logged_for_a_hit_an_unknown_name_or_an_explicit_queue(
+    mq: EchoMQ, queue: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    subscribe(mq, f"{queue}-mail")
+    assert not mq.schedule("bob").cancel()
+    assert not mq.schedule("ada", queue=queue).cancel()
+    mq.jobs["cleanup"].every(hours=1, name="ada").register()
+    assert mq.schedule("ada").cancel()
+    assert warned(caplog) == []
+
+
+def test_sender_without_the_job_finds_the_queue_but_only_under_its_prefix(
+    server: Server, caplog: pytest.LogCaptureFixture
+) -> None:
+    for prefix in ("shop", "blog"):
+        with EchoMQ(server.url, prefix=prefix) as owner:
+            subscribe(owner, "mail")
+    with EchoMQ(server.url, prefix="shop") as sender:
+        assert not sender.schedule("ada").cancel()
+    (message,) = warned(caplog)
+    assert "'shop:mail'" in message
+    assert "blog" not in message
+
+
+def test_queue_that_the_user_may_not_read_is_skipped(start_server: Any, caplog: pytest.LogCaptureFixture) -> None:
+    server = start_server()
+    with EchoMQ(server.url) as owner, server.client() as raw:
+        subscribe(owner, "mail")
+        raw.execute("ACL", "SETUSER", "default", "resetkeys", "~emq:{default}:*", "~emq:{mail}:*")
+        owner.job(name="secret", queue="closed")(lambda: None)
+        assert not owner.schedule("ada").cancel()
+        raw.execute("ACL", "SETUSER", "default", "allkeys")
+    (message,) = warned(caplog)
+    assert "'mail'" in message
+
+
+def test_missed_schedule_is_found_on_a_cluster(cluster: Any, queue: str, caplog: pytest.LogCaptureFixture) -> None:
+    with EchoMQ(cluster.url, default_queue=queue, queues=[f"{queue}-{number}" for number in range(6)]) as mq:
+        subscribe(mq, f"{queue}-mail")
+        assert not mq.schedule("ada").pause()
+    (message,) = warned(caplog)
+    assert f"'{queue}-mail'" in message
+
+
+def test_error_for_a_missed_schedule_suggests_the_queue_argument(mq: EchoMQ, queue: str) -> None:
+    subscribe(mq, f"{queue}-mail")
+    with pytest.raises(InvalidInputError, match=r"'ada'.*queue="):
+        mq.schedule("ada").run_now()
