@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import logging
 import os
 import pickle
 import threading
 import time
 import weakref
+from contextlib import suppress
 from datetime import timedelta
 from typing import Any
 
@@ -454,3 +456,32 @@ async def test_blocking_get_on_a_running_event_loop_warns(mq: EchoMQ, queue: str
     message = r"get\(\) blocks the running event loop .*; await result\(\) instead"
     with pytest.raises(ResultTimeoutError), pytest.warns(BlockingCallWarning, match=message):
         job.get(timedelta(0))
+
+
+def warned(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [text for name, level, text in caplog.record_tuples if (name, level) == ("echomq", logging.WARNING)]
+
+
+@pytest.mark.parametrize("method", ["get", "stream", "events"])
+async def test_blocking_wait_on_a_loop_is_logged_once_after_enqueue_has_used_up_the_warning(
+    mq: EchoMQ, method: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with pytest.warns(BlockingCallWarning, match="aenqueue"):
+        job = number(mq).enqueue(1)
+    job.cancel()
+    for _ in range(2):
+        with suppress(JobCancelled):
+            list(getattr(job, method)(SOON))
+    (message,) = warned(caplog)
+    assert message.startswith(f"{method}() blocks the running event loop")
+
+
+async def test_get_that_has_raised_the_warning_itself_is_not_logged_too(
+    mq: EchoMQ, caplog: pytest.LogCaptureFixture
+) -> None:
+    job = await number(mq).aenqueue(1)
+    with pytest.raises(ResultTimeoutError), pytest.warns(BlockingCallWarning):
+        job.get(0)
+    with pytest.raises(ResultTimeoutError):
+        job.get(0)
+    assert warned(caplog) == []
