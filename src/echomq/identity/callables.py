@@ -1,9 +1,10 @@
-"""Checks whether a user's callable is async, and whether a value must be awaited."""
+"""Checks whether a user's callable is async or yields, and whether a value must be awaited."""
 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
+from functools import partial
 from types import CoroutineType
 from typing import Any, Final, TypeGuard
 
@@ -16,6 +17,21 @@ def is_async(function: object) -> bool:
         return True
     call = getattr(function, "__call__", None)  # noqa: B004  (its kind matters, not whether it exists)
     return inspect.iscoroutinefunction(call)
+
+
+def yields(function: Callable[..., object]) -> bool:
+    """Return whether `function` is a plain or async generator function, possibly behind decorators or `partial`."""
+    try:
+        inner: object = inspect.unwrap(function, stop=_is_generator_function)
+    except ValueError:  # a proxy that has every attribute seems to wrap functions without end
+        return False
+    if isinstance(inner, partial):
+        return yields(inner.func)
+    return _is_generator_function(inner) or _is_generator_function(inspect.unwrap(type(inner).__call__))
+
+
+def _is_generator_function(function: object) -> bool:
+    return inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
 
 
 def is_awaitable(value: object) -> TypeGuard[Awaitable[Any]]:

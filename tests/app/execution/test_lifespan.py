@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
-from contextlib import suppress
+import logging
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import partial, wraps
 from typing import Any
 
 import pytest
@@ -316,3 +318,106 @@ async def test_startup_hook_that_ignores_cancellation_does_not_block_stop(mq: Ec
     finally:
         freed.set()
     await serving
+
+
+def functions_that_yield(steps: list[str]) -> dict[str, Any]:
+    """One function in each form that a user may write, all of which record their `steps`."""
+
+    def plain(app: object = None) -> Iterator[dict[str, int]]:
+        steps.append("open")
+        yield {"number": 7}
+        steps.append("close")
+
+    async def awaited(app: object = None) -> AsyncIterator[dict[str, int]]:
+        with contextmanager(plain)() as state:
+            yield state
+
+    class Resources:
+        @asynccontextmanager
+        async def __call__(self) -> AsyncIterator[dict[str, int]]:
+            with contextmanager(plain)() as state:
+                yield state
+
+    return {
+        "generator": plain,
+        "async generator": awaited,
+        "contextmanager": contextmanager(plain),
+        "asynccontextmanager": asynccontextmanager(awaited),
+        "partial": partial(asynccontextmanager(awaited), "app"),
+        "method": Resources().__call__,
+        "object": Resources(),
+        "decorator that passes the generator on": wraps(plain)(lambda app=None: plain(app or "app")),
+        "generator that wraps a plain function": wraps(lambda: None)(partial(plain)),
+        "async generator that wraps a plain one": wraps(plain)(partial(awaited)),
+    }
+
+
+FORMS = list(functions_that_yield([]))
+
+
+def warned(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [text for name, level, text in caplog.record_tuples if (name, level) == ("echomq.worker", logging.WARNING)]
+
+
+def state_of_a_job(mq: EchoMQ) -> object:
+    """Run one job between the app's startup and shutdown, and return the state that it saw."""
+    work = mq.job(name="work")(lambda: dict(current_job().state))
+    with mq.eager(raise_errors=True):
+        return work.enqueue().get()
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_lifespan_runs_in_every_form_of_a_function_that_yields(form: str, caplog: pytest.LogCaptureFixture) -> None:
+    mq, steps = EchoMQ(), list[str]()
+    mq.lifespan(functions_that_yield(steps)[form])
+    assert state_of_a_job(mq) == {"number": 7}
+    assert (steps, warned(caplog)) == (["open", "close"], [])
+
+
+def test_worker_runs_a_lifespan_in_fastapis_form_around_its_jobs(mq: EchoMQ) -> None:
+    steps: list[str] = []
+    mq.lifespan(functions_that_yield(steps)["asynccontextmanager"])
+    mq.job(name="work")(lambda: steps.append(f"job {current_job().state['number']}")).enqueue()
+    burst(mq)
+    assert steps == ["open", "job 7", "close"]
+
+
+def test_lifespan_with_a_required_app_parameter_fails_the_start_and_names_it(mq: EchoMQ) -> None:
+    @mq.lifespan
+    @asynccontextmanager
+    async def lifespan(app: object) -> AsyncIterator[None]:
+        yield
+
+    mq.job(name="work")(lambda: None)
+    with pytest.raises(StartupError, match=r"lifespan hook .*TypeError.*'app'"):
+        burst(mq)
+
+
+@pytest.mark.parametrize("kind", ["startup", "shutdown"])
+@pytest.mark.parametrize("form", FORMS)
+def test_hook_that_yields_is_not_run_and_logs_a_warning(kind: str, form: str, caplog: pytest.LogCaptureFixture) -> None:
+    mq, steps = EchoMQ(), list[str]()
+    getattr(mq, f"on_{kind}")(functions_that_yield(steps)[form])
+    assert (state_of_a_job(mq), steps) == ({}, [])
+    (message,) = warned(caplog)
+    assert f"{kind} hook" in message
+    assert "@mq.lifespan" in message
+
+
+def test_hooks_that_work_get_no_warning_about_yielding(caplog: pytest.LogCaptureFixture) -> None:
+    mq, steps = EchoMQ(), list[str]()
+    generator = functions_that_yield(steps)["generator"]
+
+    class RemoteMethod:
+        def __getattr__(self, name: str) -> RemoteMethod:
+            return RemoteMethod()
+
+        def __call__(self) -> Iterator[str]:
+            steps.append("remote")
+            return (row for row in ["a"])
+
+    hooks: list[Callable[[], object]] = [wraps(generator)(lambda: list(generator())), RemoteMethod()]
+    for hook in hooks:
+        mq.on_startup(hook)
+    state_of_a_job(mq)
+    assert (steps, warned(caplog)) == (["open", "close", "remote"], [])
