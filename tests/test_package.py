@@ -105,6 +105,7 @@ def test_description_for_an_index_has_the_first_job_and_no_relative_links() -> N
     assert "echomq worker tasks:mq --burst" in description
     assert re.findall(r"\]\((?!https://).*?\)", description) == []
     assert "clone" not in description
+    assert "docs/going-live.md" in description
 
 
 def test_time_zone_data_is_required_on_every_platform() -> None:

@@ -109,7 +109,7 @@ def test_attempts_must_be_a_positive_integer(attempts) -> None:
         (lambda: Exponential(10, 5), r"Exponential cap \(5 ms\) is less than its base \(10 ms\).*Fixed\(5\)"),
         (lambda: Exponential(True, 1), "Exponential base must be an int"),
         (lambda: Exponential(1, "9"), "Exponential cap must be an int"),  # type: ignore[arg-type]
-        (lambda: Jitter(5), "a backoff must be .*, not 5"),  # type: ignore[arg-type]
+        (lambda: Jitter(5), r"a backoff must be .*, not 5.*Exponential\(timedelta"),  # type: ignore[arg-type]
         (lambda: delay_ms(5, 1), "a backoff must be .*, not 5"),  # type: ignore[arg-type]
     ],
 )

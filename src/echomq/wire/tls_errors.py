@@ -35,7 +35,8 @@ def not_trusted(target: Target, error: ssl.SSLCertVerificationError) -> ServerRe
         )
     elif error.verify_code in _UNKNOWN_AUTHORITY:
         advice = (
-            "; specify its certificate authority with ssl_ca_certs, ssl_ca_path (after `openssl rehash`) or ssl_ca_data"
+            "; specify its certificate authority with ssl_ca_certs, ssl_ca_path (after `openssl rehash`) or "
+            "ssl_ca_data in the URL, as in rediss://host?ssl_ca_certs=ca.pem"
         )
     elif error.verify_code in _OTHER_HOST and len(names := certificate_names(target)) > 1:
         advice = (

@@ -125,8 +125,8 @@ class MethodsForTests(App):
         """In a test, run every job that is ready or due, and the jobs that those send. Return what ran.
 
         A worker in this process runs them, with the app's startup hooks, middleware and dependencies. Jobs that are
-        scheduled for later stay, including retries and snoozed jobs. The blocking drains of one test share an event
-        loop.
+        scheduled for later stay, including retries and snoozed jobs. So do jobs that a rate limit holds back: the drain
+        returns without waiting for them. The blocking drains of one test share an event loop.
 
         Under Django, jobs with `process=True` run in threads. Inside a transaction, or with a `concurrency` of 1, jobs
         run one at a time on the caller's database connections.
