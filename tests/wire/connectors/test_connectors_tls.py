@@ -89,7 +89,8 @@ async def test_calls_and_subscriptions_work_over_tls(secured: Secured, queue: st
 
 
 def test_certificate_from_an_unknown_ca_is_rejected(secured: Secured) -> None:
-    fails(secured.url(ssl_ca_certs=""), "is not trusted.*ssl_ca_certs.* in the URL")
+    fails(secured.url(ssl_ca_certs=""), "is not trusted")
+    fails(secured.url(ssl_ca_certs=""), "?ssl_ca_certs=")
     fails(secured.url(ssl_ca_certs="client.pem"), "is not trusted")
 
 
