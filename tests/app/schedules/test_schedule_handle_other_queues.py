@@ -9,6 +9,8 @@ from typing import Any
 import pytest
 
 from echomq import EchoMQ, InvalidInputError
+from echomq.app.schedules import schedule_handle
+from echomq.errors import ConnectError
 from support.servers import Server
 
 
@@ -71,6 +73,15 @@ def test_queue_that_the_user_may_not_read_is_skipped(start_server: Any, caplog: 
         raw.execute("ACL", "SETUSER", "default", "allkeys")
     (message,) = warned(caplog)
     assert "'mail'" in message
+
+
+def test_failed_search_of_other_queues_does_not_fail_the_call(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
+    def unreachable(*_: object) -> None:
+        raise ConnectError("the primary of another queue is down")
+
+    monkeypatch.setattr(schedule_handle, "some_listed", unreachable)
+    mq.job(name="cleanup")(lambda: None)
+    assert mq.schedule("ada").cancel() is False
 
 
 def test_missed_schedule_is_found_on_a_cluster(cluster: Any, queue: str, caplog: pytest.LogCaptureFixture) -> None:
