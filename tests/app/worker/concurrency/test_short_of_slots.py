@@ -53,6 +53,7 @@ async def test_saturated_worker_suggests_a_higher_concurrency_once(
     [hint] = hints(caplog)
     assert hint.startswith(f"jobs in queue {queue} have waited")
     assert "use --concurrency auto:20, or try --concurrency 20 instead of 4" in hint
+    assert "may be hanging" in hint
 
 
 @pytest.mark.parametrize(("concurrency", "advised"), [(4, 20), (10, 25), (25, 125)])
@@ -73,15 +74,24 @@ async def test_concurrency_hint_first_stops_at_25_if_django_has_no_connection_po
 
 
 async def test_concurrency_hint_is_also_logged_for_short_jobs(
-    mq: EchoMQ, working, looks, caplog: pytest.LogCaptureFixture
+    mq: EchoMQ, queue: str, working, looks, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    find_backlog = short_of_slots._queue_with_backlog
+
+    async def after_a_job_has_ended(consumers):
+        before = consumers[queue].tally.completed
+        await until(lambda: consumers[queue].tally.completed > before)
+        return await find_backlog(consumers)
+
     @mq.job(name="naps")
     async def naps() -> None:
         await asyncio.sleep(0.005)
 
+    monkeypatch.setattr(short_of_slots, "_queue_with_backlog", after_a_job_has_ended)
     mq.enqueue_many(naps.s() for _ in range(3_000))
     async with working(concurrency=2):
         await until(lambda: hints(caplog))
+    assert "hanging" not in hints(caplog)[0]
 
 
 @pytest.mark.parametrize("why", ["nothing waits", "a ceiling holds them", "the processor is busy"])

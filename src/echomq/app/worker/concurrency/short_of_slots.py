@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -28,36 +28,44 @@ _MOSTLY_IDLE: Final = 0.4
 _MAX_FACTOR: Final = 5
 """The suggested concurrency is at most this many times the current one, since a database must handle the load too."""
 _MAX_QUEUES_ASKED: Final = 5
+_MAY_HANG: Final = "; but no job has finished in that time, so the jobs may be hanging: if so, give them a timeout"
 
 
-async def watch_slots(full: Callable[[], Consumers], concurrency: int) -> None:
+async def watch_slots(full: Callable[[], Consumers], consumers: Sequence[Consumer], concurrency: int) -> None:
     """Keep checking whether the worker's concurrency is too low, and warn if so.
 
-    `full()` returns the consumers that would claim a job if the worker had another slot.
+    `full()` returns those of the worker's `consumers` that would claim a job if the worker had another slot.
     """
     while True:
         await asyncio.sleep(PATIENCE_S / _CHECKS)
         if not full():
             continue
-        started_at, cpu_at_start = monotonic(), _processor_s()
-        if not (consumers := await _persistently_full(full)):
+        started_at, cpu_at_start, finished_at_start = monotonic(), _processor_s(), _finished(consumers)
+        if not (without_slot := await _persistently_full(full)):
             continue
         load = (_processor_s() - cpu_at_start) / (monotonic() - started_at)
-        if load < _MOSTLY_IDLE and (queue := await _queue_with_backlog(consumers)) is not None:
+        if load < _MOSTLY_IDLE and (queue := await _queue_with_backlog(without_slot)) is not None:
             factor = min(int(2 * _MOSTLY_IDLE / max(load, 0.01)), _MAX_FACTOR)
             most = advised_max(concurrency, concurrency * factor)
             log.warning(
                 "jobs in queue %s have waited for over %g s while this worker's slots were all busy and it used only "
                 "%.0f%% of a CPU: use --concurrency auto:%d, or try --concurrency %d instead of %d, if the services "
-                "that the jobs call can handle that many at once from every worker",
+                "that the jobs call can handle that many at once from every worker%s",
                 queue,
                 PATIENCE_S,
                 load * 100,
                 most,
                 most,
                 concurrency,
+                _MAY_HANG if _finished(consumers) == finished_at_start else "",
             )
             return
+
+
+def _finished(consumers: Sequence[Consumer]) -> int:
+    """Return how many runs have ended, with any outcome."""
+    tallies = (consumer.tally for consumer in consumers)
+    return sum(tally.completed + tally.retried + tally.buried + tally.snoozed for tally in tallies)
 
 
 async def _persistently_full(full: Callable[[], Consumers]) -> Consumers:
