@@ -126,6 +126,8 @@ def test_outcome_is_not_logged_unless_the_server_accepts_it(mq: EchoMQ, server: 
     job = work.enqueue()
     burst(mq)
     assert told(lines) == []
+    with server.client() as client:
+        assert client.execute("GETDEL", f"emq:{{{queue}}}:missing") == b"1"
 
 
 # Lateness

@@ -144,3 +144,12 @@ def test_audit_names_each_schedule_that_cannot_fire_until_it_is_registered_again
     for schedule in schedules.values():
         schedule.register()
     assert run_cli("audit", shop.queue).code == 0
+
+
+def test_count_of_the_wrong_type_is_reported_and_fails_no_claim(run_cli, shop):
+    shop.raw.execute("RPUSH", shop.keys.missing, "x")
+    shop.raw.execute("DEL", shop.keys.job(shop.put()))
+    shop.hold()
+    assert "missing is a list" in run_cli("audit", shop.queue, "--requeue").out
+    assert "dropped" not in run_cli("health").out
+    shop.raw.execute("DEL", shop.keys.missing)
