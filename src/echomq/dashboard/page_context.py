@@ -200,6 +200,8 @@ class Visit:
 
     def _get(self, key: Hashable, plan: Callable[[], Plan[T]]) -> tuple[T, float]:
         def read() -> T:
+            if self.readings.away_since is not None:
+                self.mq.run(discovery.clock())  # a successful read ends the outage, but a plan may need no round trip
             return self.mq.run(plan() if self.preview else self.readings.giving_way(plan()))
 
         # Once one of this page's reads has timed out, use only the cache. Further reads would be built from the stale
