@@ -58,6 +58,12 @@ def test_overview_states_a_long_run_beside_held_jobs_and_beside_other_notes(shop
     assert "no worker is alive" not in page.text
 
 
+def test_overview_does_not_call_a_job_running_whose_lease_has_expired(shop, mq):
+    abandoned, _ = start(shop, "fetch", 7_200), start(shop, "export", 60)
+    shop.raw.execute("ZADD", shop.keys.active, 1, abandoned)
+    assert "A job has been running for 1m" in show(mq, "").text
+
+
 def test_only_a_limited_number_of_active_jobs_is_read_and_none_with_an_expired_lease_counts(shop, mq, monkeypatch):
     monkeypatch.setattr(long_runs, "_MAX_JOBS", 3)
     abandoned, *_ = (start(shop, name, 60) for name in "abcd")
