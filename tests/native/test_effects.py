@@ -64,6 +64,7 @@ def test_an_append_only_file_loads_on_a_server_without_the_module(
     with server.client() as client:
         assert client.execute("COMMAND", "INFO", "EMQ.SCHEDULE") == [None]
         assert everything(client) == before
+        assert client.execute("GETDEL", "emq:{aof}:missing") == b"1"
 
 
 @pytest.mark.slow
@@ -76,6 +77,8 @@ def test_replica_without_the_module_replicates_all_writes(kind: Kind, start_serv
         assert client.execute("WAIT", 1, 10_000) == 1
         assert everything(follower) == everything(client)
         assert follower.execute("COMMAND", "INFO", "EMQ.SCHEDULE") == [None]
+        assert client.execute("GETDEL", "emq:{replica}:missing") == b"1"
+        assert client.execute("WAIT", 1, 10_000) == 1  # the replica is audited after the test too
 
 
 def test_a_replica_with_the_module_refuses_to_write(kind: Kind, start_server: Callable[..., Server]) -> None:
