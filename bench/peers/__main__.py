@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import signal
 import subprocess
@@ -12,11 +13,11 @@ from collections.abc import Iterator, Sequence
 
 import pages
 import report
-from environments import ROOT, MissingError, relay
+from environments import BUILD, ROOT, MissingError, relay
 from field import Field, gathered
 from measures import Figures
 from processes import adopt, busy, worked_in_all
-from rows import DISTANT, GROUPS, LANES, LIBRARIES, QUEUES, ROWS, WAITING
+from rows import DISTANT, GROUPS, LANES, LIBRARIES, ROWS, WAITING
 
 LOUD = 0.15
 """Cores that others may use before a figure is worth little."""
@@ -36,7 +37,7 @@ def options() -> argparse.Namespace:
     parser.add_argument("--scale", type=float, default=1, help="of the numbers of jobs")
     given = parser.parse_args()
     asked = given.only.split(",") if given.only else list(ROWS)
-    asked = [row for name in asked for row in GROUPS.get(name, [name])]
+    asked = list(dict.fromkeys(row for name in asked for row in GROUPS.get(name, [name])))
     given.rows = [row for row in asked if row not in CURVES + GOALS]
     given.curves = [curve for curve in CURVES if curve in asked or not (given.only or given.against)]
     given.goals = [program for program in GOALS if program in asked]
@@ -98,12 +99,13 @@ def compare(given: argparse.Namespace) -> None:
         raise SystemExit(f"make bench: {error}") from None
     for key, why in field.missing.items():
         print(f"WITHOUT {key}: {why}")
-    print(f"Python {field.python}, Redis {field.version}, load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
+    print(f"Python {field.build}, Redis {field.version}, load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
     taken: dict[tuple[str, str], list[Figures]] = {turn: [] for turn in turns(field, given.rows, 1)}
     for row, key in turns(field, given.rows, given.rounds):
         if figures := measured(field, row, key, given.scale):
             taken[row, key].append(figures)
     rounds = {row: {key: taken[of, key] for of, key in taken if of == row and taken[of, key]} for row in given.rows}
+    (BUILD / "rounds.json").write_text(json.dumps(rounds, indent=1), encoding="utf-8")
     print()
     for title, entries in report.lines(rounds, given.rows, finer=1):
         for entry in entries:
@@ -115,15 +117,12 @@ def compare(given: argparse.Namespace) -> None:
 
 
 def publish(field: Field, rounds: report.Rounds) -> None:
-    """Rewrite each table whose rows have all been measured, with all their libraries."""
+    """Rewrite the pages if every row has been measured, with all its libraries."""
     whole = {
         row: {key: seen[key] for key in ROWS[row].jobs}
         for row, seen in rounds.items()
         if seen.keys() >= ROWS[row].jobs.keys()
     }
-    if whole.keys() >= QUEUES.keys():
-        pages.write_queues(field, whole)
-        print("the rows of queues are written to docs/performance.md")
     if whole.keys() >= ROWS.keys():
         pages.write(field, whole)
         print("written to docs/performance.md, bench/README.md and README.md")

@@ -38,19 +38,27 @@ def pythons() -> dict[str, str]:
     return dict(sorted(found, key=lambda each: int(each[0].split(".")[1]), reverse=True))
 
 
+def described(python: str) -> str:
+    """A Python's version, and whether it was built with profile-guided optimisation."""
+    probe = "import platform, sysconfig; print(platform.python_version(), sysconfig.get_config_var('CONFIG_ARGS'))"
+    version, _, options = run(python, "-c", probe).partition(" ")
+    return f"{version} ({'optimised' if '--enable-optimizations' in options else 'not optimised'})"
+
+
 def environment(name: str, python: str, packages: Sequence[str], newer_than: Path | None = None) -> Path:
-    """The interpreter of an environment with these packages, which is made unless it is there.
+    """The interpreter of an environment with these packages, which is made unless it is there for this `python`.
 
     `newer_than` is a file whose change makes it anew.
     """
     folder = BUILD / name
     stamp = folder / "complete"
-    if stamp.exists() and not (newer_than and newer_than.stat().st_mtime > stamp.stat().st_mtime):
+    made = stamp.exists() and stamp.read_text(encoding="utf-8") == python
+    if made and not (newer_than and newer_than.stat().st_mtime > stamp.stat().st_mtime):
         return folder / "bin" / "python"
     print(f"{name}: installing {' '.join(packages)}", flush=True)
     run(python, "-m", "venv", "--clear", folder)
     run(folder / "bin" / "python", "-m", "pip", "install", "-q", "--disable-pip-version-check", *packages)
-    stamp.touch()
+    stamp.write_text(python, encoding="utf-8")
     return folder / "bin" / "python"
 
 

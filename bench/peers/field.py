@@ -11,6 +11,7 @@ from environments import (
     BUILD,
     ROOT,
     MissingError,
+    described,
     environment,
     module,
     of_commit,
@@ -29,11 +30,13 @@ OLDEST = (3, 12)
 class Field:
     """The contestants by their keys, those of `LIBRARIES`; an earlier commit's are `KEY@COMMIT`.
 
-    `python` is the version for all that name no other. What is `missing` has its reason.
+    `python` is the minor version for all that name no other, and `build` describes that Python. What is
+    `missing` has its reason.
     """
 
     redis: str
     python: str
+    build: str
     contestants: dict[str, Contestant] = field(default_factory=dict)
     missing: dict[str, str] = field(default_factory=dict)
 
@@ -55,7 +58,7 @@ def gathered(keys: Sequence[str], alone: bool, against: str | None) -> Field:
     redis, found = redis_server(), pythons()
     ours = [key for key in keys if not LIBRARIES[key].packages]
     python, interpreters, missing = on_newest(found, [] if alone else [key for key in keys if key not in ours])
-    field = Field(redis, python, missing=missing)
+    field = Field(redis, python, described(found[python]), missing=missing)
     add_tree(field, found, ours, ROOT, "")
     if against:
         tree = of_commit(against)

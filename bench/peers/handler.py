@@ -49,6 +49,11 @@ def become(*command: str) -> None:
     os.execv(program, [program, *words])
 
 
+def share_libpython() -> None:
+    """Lets a program that embeds Python find this Python's shared library. cauli's launcher misses conda's."""
+    os.environ["LD_LIBRARY_PATH"] = str(Path(sys.base_prefix, "lib"))
+
+
 def argument(number: int) -> str:
     """What the job of this number is sent with."""
     return f"{number:08d}|".ljust(LENGTH, "x")

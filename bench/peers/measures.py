@@ -20,7 +20,7 @@ from worker import Worker, faults
 
 sys.path.append(str(ROOT / "tests"))
 
-from support.postgres import Postgres
+from support.postgres import USER, Postgres
 
 WARM = 99_999_999
 """The number of the job that shows that a worker is up."""
@@ -175,6 +175,17 @@ def in_django(contestant: Contestant, count: int, task: str = "measure") -> Figu
         return drain(replace(contestant, variant=variant), count, 0)
 
 
+def realistic(contestant: Contestant, count: int) -> Figures:
+    """A drain of jobs that each commit a row, to a PostgreSQL with its default settings."""
+    with Postgres(settings=()) as postgres:
+        database = postgres.create_database()
+        database.sql("create table orders (number int, body jsonb)")
+        address = f"host={postgres.folder} user={USER} dbname={database.name}"
+        figures = drain(replace(contestant, variant=address), count, 0)
+        ((rows,),) = database.sql("select count(distinct number) from orders")
+    return figures | {"without a row": count - rows}
+
+
 def steps(contestant: Contestant, count: int, kind: str) -> Figures:
     """Processor time a recorded step, of `plain` or `async` jobs, ten at a time. Both servers sync every write."""
     synced = ("--appendonly", "yes", "--appendfsync", "always")
@@ -210,9 +221,9 @@ def start(contestant: Contestant, count: int, step: float = 0.02) -> Figures:
     return {"median": share(took, 0.5), "p99": share(took, 0.99), **faults(runs, range(count))}
 
 
-def due(contestant: Contestant, count: int, step: float = 0.0) -> Figures:
+def due(contestant: Contestant, count: int, concurrency: int, step: float = 0.0) -> Figures:
     """How late jobs start whose time has come, in milliseconds: all at one instant, or one every `step` seconds."""
-    with contestant.server() as server, contestant.worker(server.port, 100) as worker:
+    with contestant.server() as server, contestant.worker(server.port, concurrency) as worker:
         warm_up(contestant, server, worker)
         instant = float(int(time.time() + 6))
         way, times = ("spread", (instant, step)) if step else ("due", (instant,))

@@ -10,6 +10,7 @@ import textwrap
 import time
 from pathlib import Path
 
+import report
 from chart import bars
 from environments import ROOT, versions
 from field import Field
@@ -22,6 +23,7 @@ from rows import (
     LANES,
     LIBRARIES,
     QUEUES,
+    REALISTIC,
     RESUMING,
     ROWS,
     RUNNING_COSTS,
@@ -31,16 +33,19 @@ from rows import (
 
 BEGIN = "<!-- `make bench` writes what follows -->\n"
 END = "<!-- `make bench` wrote what precedes -->\n"
-MANUAL_ROWS = (*DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, "start", "due", "spread", "memory", *RUNNING_COSTS)
+MANUAL_ROWS = (*REALISTIC, *DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, "start", "due", "memory", *RUNNING_COSTS)
 """The rows of docs/performance.md. The other rows go into bench/README.md."""
 HEADLINES = {
-    "plain": "Empty plain function, on loopback",
-    "django": "Empty Django task, on loopback",
-    "django-async": "Empty async Django task, on loopback",
-    "far-wait": "Async job that waits 5 ms, 1 ms from the server",
-    "far-auto": "The same with `--concurrency auto`, once it has grown",
+    "spread": "Lateness of a job that is due every 10 ms, 99th percentile, in ms (less is better)",
+    "realistic": "A pydantic model of 1 kB written to PostgreSQL, jobs per second",
+    "plain": "An empty plain function, jobs per second",
+    "far-wait": "An async job that waits 5 ms, 1 ms from the server, jobs per second",
+    "far-auto": "The same with EchoMQ's `--concurrency auto`, once it has grown, jobs per second",
 }
 """The rows of README.md, with their titles there."""
+COLUMNS = ("EchoMQ", "Celery", "Dramatiq")
+ABSENT = {("far-wait", "Celery"): "no async jobs", ("far-auto", "Celery"): "no async jobs"}
+"""Why a library of `COLUMNS` has no figure in a row of README.md."""
 
 
 def write(field: Field, rounds: Rounds) -> None:
@@ -52,34 +57,29 @@ def write(field: Field, rounds: Rounds) -> None:
         f"Microseconds of processor time a job:\n\n{costs(rounds)}",
     )
     replace(ROOT / "README.md", headlines(rounds))
-    replace(ROOT / "docs" / "performance.md", table(rounds, MANUAL_ROWS))
+    replace(ROOT / "docs" / "performance.md", table(rounds, MANUAL_ROWS), queues(rounds))
     (ROOT / "docs" / "pictures" / "speed.svg").write_text(chart(rounds), encoding="utf-8")
     replace(ROOT / "bench" / "README.md", "\n".join(details))
 
 
-def write_queues(field: Field, rounds: Rounds) -> None:
-    """Write what the everyday plain job costs in one queue and in several, and how that was measured."""
+def replace(page: Path, *texts: str) -> None:
+    """Put each of `texts` between the page's next pair of marks."""
+    start, *sections = page.read_text(encoding="utf-8").split(BEGIN)
+    new = (f"\n{text}\n{old[old.index(END) :]}" for text, old in zip(texts, sections, strict=True))
+    page.write_text(BEGIN.join([start, *new]), encoding="utf-8")
+
+
+def queues(rounds: Rounds) -> str:
+    """What the everyday plain job costs in one queue and in several."""
     written = ["| | the worker's time a job | the server's | EchoMQ's rate | others |", "|---|--:|--:|--:|---|"]
-    for row in QUEUES:
-        ((title, (ours, *peers)),) = lines(rounds, [row])
+    titles = {"plain": "a backlog in one queue"} | {name: row.lines[0].title for name, row in QUEUES.items()}
+    compared = {key for row in QUEUES.values() for key in row.jobs}
+    for row, title in titles.items():
+        ((_, (ours, *peers)),) = lines(rounds, [row])
         times = [f"{rounded(median(rounds[row]['ours'], name)):,.0f} µs" for name in ("worker_us", "server_us")]
-        beside = "<br>".join(f"{LIBRARIES[each.key].name} {each.figure}" for each in peers)
+        beside = "<br>".join(f"{LIBRARIES[each.key].name} {each.figure}" for each in peers if each.key in compared)
         written.append(f"| {title} | {' | '.join(times)} | {ours.figure} | {beside} |")
-    peers_named = (f"{key} {versions(field.contestants[key].python)[key]}" for key in ("cauli", "dramatiq"))
-    told = (
-        f"Medians of {len(rounds['queues-1']['ours'])} rounds on {time.strftime('%Y-%m-%d')}. {machine(field)};"
-        f" {', '.join(peers_named)}."
-    )
-    text = "\n".join([*written, "", textwrap.fill(told, 120, break_on_hyphens=False), ""])
-    replace(ROOT / "docs" / "performance.md", text, "make bench ONLY=queues")
-
-
-def replace(page: Path, text: str, command: str = "make bench") -> None:
-    """Put `text` between the marks that name `command`."""
-    old = page.read_text(encoding="utf-8")
-    begin, end = (mark.replace("make bench", command) for mark in (BEGIN, END))
-    begins, ends = old.index(begin) + len(begin), old.index(end)
-    page.write_text(f"{old[:begins]}\n{text}\n{old[ends:]}", encoding="utf-8")
+    return "\n".join(written) + "\n"
 
 
 def table(rounds: Rounds, rows: tuple[str, ...]) -> str:
@@ -93,24 +93,23 @@ def table(rounds: Rounds, rows: tuple[str, ...]) -> str:
 
 
 def headlines(rounds: Rounds) -> str:
-    """The README's table of jobs per second: EchoMQ, the fastest peer, and the other peers from fast to slow."""
-    written = ["| Jobs per second | EchoMQ | Fastest peer | Other peers |", "|---|--:|--:|---|"]
+    """The README's table. The fastest peer is the best of all other libraries, including those with a column."""
+    text = [f"| | {' | '.join(COLUMNS)} | Fastest peer |", "|---|--:|--:|--:|--:|"]
     for row, title in HEADLINES.items():
-        ((_, (ours, *peers)),) = lines(rounds, [row])
-        rates = {key: median(seen, ROWS[row].lines[0].figure) for key, seen in rounds[row].items()}
-        peers.sort(key=lambda entry, rates=rates: -rates[entry.key])
-        fastest, *others = (f"{LIBRARIES[entry.key].name} {entry.figure.removesuffix('/s')}" for entry in peers)
-        written.append(f"| {title} | {ours.figure.removesuffix('/s')} | {fastest} | {', '.join(others)} |")
-    return "\n".join(written) + f"\n\n{repeat(rounds)}\n"
+        line = ROWS[row].lines[0]
+        figures = {LIBRARIES[key].name: median(seen, line.figure) for key, seen in rounds[row].items()}
+        cells = [report.written(figures[name]) if name in figures else ABSENT[row, name] for name in COLUMNS]
+        fastest = (max if line.more else min)((name for name in figures if name != "EchoMQ"), key=figures.__getitem__)
+        text.append(f"| {title} | {' | '.join(cells)} | {fastest} {report.written(figures[fastest])} |")
+    return "\n".join(text) + f"\n\n{repeat(rounds)}\n"
 
 
 def repeat(rounds: Rounds) -> str:
     """Say how much a repeat differed. EchoMQ ships with ten slots, so its row `plain-ten` repeats `plain`."""
     first, second = (rounded(median(rounds[row]["ours"], "rate")) for row in ("plain", "plain-ten"))
-    rates = [rounded(each["rate"]) for row in ("plain", "plain-ten") for each in rounds[row]["ours"]]
     text = (
-        f"The figures are medians. In the same run, a repeat of EchoMQ's first measurement gave {second:,.0f}, which"
-        f" differs by {abs(second / first - 1):.0%}, and single rounds gave {min(rates):,.0f} to {max(rates):,.0f}."
+        f"The figures are medians of {len(rounds['plain']['ours'])} rounds, and a repeat of EchoMQ's empty function in"
+        f" the same run differed by {abs(second / first - 1):.0%}."
     )
     return textwrap.fill(text, 120)
 
@@ -144,7 +143,7 @@ def features(rounds: Rounds) -> str:
 def costs(rounds: Rounds) -> str:
     """What EchoMQ's own processes and the server work for a job."""
     written = ["| | worker | sender | server |", "|---|---|---|---|"]
-    for row in DISTANT | EVERYDAY | IN_DJANGO | LANES | TUNED:
+    for row in REALISTIC | DISTANT | EVERYDAY | IN_DJANGO | LANES | TUNED:
         seen = rounds[row][next(iter(ROWS[row].jobs))]
         if "server_us" in seen[0]:
             found = [
@@ -158,7 +157,7 @@ def costs(rounds: Rounds) -> str:
 def method(field: Field, rounds: Rounds) -> str:
     """The machine, the date and what took part."""
     peers = {key: LIBRARIES[key].packages[0].partition("[")[0] for key in field.contestants if LIBRARIES[key].packages}
-    late = median(rounds["spread"]["ours6"], "sleeper_p99")
+    late = median(rounds["spread"]["ours_real"], "sleeper_p99")
     ping = median([each for row in DISTANT for seen in rounds[row].values() for each in seen], "ping_ms")
     peers["ours_django"] = "Django"
     found = {name: versions(field.contestants[key].python)[name] for key, name in peers.items()}
@@ -176,7 +175,7 @@ def machine(field: Field) -> str:
     processor = next(line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name"))
     return (
         f"{processor.partition(':')[2].strip()}, {os.cpu_count()} cores, Linux {platform.release().partition('-')[0]},"
-        f" Python {field.python}, Redis {field.version}"
+        f" Python {field.build}, Redis {field.version}"
     )
 
 
@@ -184,6 +183,6 @@ def counts(rounds: Rounds) -> str:
     """How many rounds the rows had."""
     first, few, rest = (len(next(iter(rounds[row].values()))) for row in ("far", "memory", "drain"))
     return (
-        f"{first} for the first four rows of Performance, the empty everyday jobs and the Django tasks, {few} for bytes"
-        f" and idleness, {rest} for the rest"
+        f"{first} for the rows of the README and of the chart, the empty everyday jobs and the Django tasks, {few} for"
+        f" bytes and idleness, {rest} for the rest"
     )

@@ -68,9 +68,9 @@ def advantage(line: Line, first: Sequence[Figures], other: Sequence[Figures], fi
 
 
 def faults(rounds: Rounds) -> Iterator[str]:
-    """Who lost jobs or their results, or ran them again, in the worst round."""
+    """Who lost jobs, their results or their rows, or ran them again, in the worst round."""
     for row, contestants in rounds.items():
         for key, seen in contestants.items():
-            for what in ("lost", "repeated", "without a result"):
+            for what in ("lost", "repeated", "without a result", "without a row"):
                 if worst := max(each.get(what, 0) for each in seen):
                     yield f"{row}, {key}: {worst:.0f} jobs {what}"

@@ -24,6 +24,7 @@ class Library:
 
 DJANGO = ("Django", "psycopg[binary]")
 HEAVY = ("Django", "httpx", "pandas", "pydantic", "SQLAlchemy")
+REAL = ("pydantic", "psycopg[binary]")
 
 LIBRARIES = {
     "ours6": Library("EchoMQ", "ours", native=True),
@@ -37,6 +38,10 @@ LIBRARIES = {
     "ours_heavy": Library("EchoMQ", "heavy.ours", beside=HEAVY),
     "celery_heavy": Library("Celery", "heavy.celery", ("celery[redis]", "hiredis", *HEAVY)),
     "dramatiq_heavy": Library("Dramatiq", "heavy.dramatiq", ("dramatiq[redis]", "hiredis", *HEAVY)),
+    "ours_real": Library("EchoMQ", "realistic.ours", beside=REAL),
+    "celery_real": Library("Celery", "realistic.celery", ("celery[redis]", "hiredis", *REAL)),
+    "dramatiq_real": Library("Dramatiq", "realistic.dramatiq", ("dramatiq[redis]", "hiredis", *REAL)),
+    "cauli_real": Library("cauli", "realistic.cauli", ("cauli", "cauli-worker", *REAL)),
     "ours_steps": Library("EchoMQ", "steps.ours"),
     "dbos": Library("DBOS", "steps.dbos", ("dbos",)),
     "blitzq": Library("blitzq", "blitzq", ("blitzq", "uvloop", "hiredis")),
@@ -85,6 +90,25 @@ def feature(name: str, title: str, jobs: int = 20_000, key: str = "ours", concur
 MANY = 7
 """Rounds for the rows that are looked at first."""
 
+REALISTIC = {
+    "spread": Row(
+        partial(measures.due, concurrency=0, step=0.01),
+        dict.fromkeys(("ours_real", "celery_real", "dramatiq_real", "cauli_real"), 500),
+        (
+            Line("a job due every 10 ms, as shipped: 99th percentile late", "p99", " ms", more=False),
+            Line("the same: median late", "p50", " ms", more=False),
+            Line("of these, started before their time", "early", more=False, digits=3),
+        ),
+        MANY,
+    ),
+    "realistic": Row(
+        measures.realistic,
+        {"ours_real": 10_000, "celery_real": 2_000, "dramatiq_real": 4_000, "cauli_real": 10_000},
+        (Line("a pydantic model of 1 kB written to PostgreSQL, as shipped", "later_rate", "/s"),),
+        MANY,
+    ),
+}
+
 DISTANT = {
     "far": Row(
         partial(measures.everyday, round_trip_ms=1),
@@ -100,13 +124,13 @@ DISTANT = {
     ),
     "far-wait": Row(
         partial(measures.everyday, round_trip_ms=1, wait_ms=5),
-        {"ours": 1_800, "blitzq": 5_000, "chasquimq": 8_000, "cauli": 15_000},
+        {"ours": 1_800, "blitzq": 5_000, "chasquimq": 8_000, "cauli": 15_000, "dramatiq": 2_000},
         rate("1 ms away: async job of 5 ms, as shipped"),
         MANY,
     ),
     "far-auto": Row(
         partial(measures.everyday, round_trip_ms=1, wait_ms=5, auto=True),
-        {"ours": 20_000, "blitzq": 5_000, "chasquimq": 8_000, "cauli": 15_000},
+        {"ours": 20_000, "blitzq": 5_000, "chasquimq": 8_000, "cauli": 15_000, "dramatiq": 2_000},
         (Line("1 ms away: async job of 5 ms, EchoMQ with `auto`", "later_rate", "/s"),),
         MANY,
     ),
@@ -172,7 +196,7 @@ EVERYDAY = {
     ),
     "plain": Row(
         partial(measures.everyday, kind="plain"),
-        {"ours": 15_000, "blitzq": 5_000, "cauli": 30_000, "dramatiq": 1_500, "celery": 800},
+        {"ours": 15_000, "blitzq": 5_000, "cauli": 30_000, "dramatiq": 3_000, "celery": 1_200},
         rate("loopback: empty plain function, as shipped"),
         MANY,
     ),
@@ -192,21 +216,17 @@ EVERYDAY = {
 QUEUES = {
     f"queues-{queues}": Row(
         partial(measures.everyday, kind="plain", queues=queues),
-        {"ours": jobs, "cauli": 30_000, "dramatiq": 1_500},
+        {"ours": jobs, "cauli": 30_000, "dramatiq": 3_000},
         rate(title),
         MANY,
     )
-    for queues, jobs, title in (
-        (1, 15_000, "a backlog in one queue"),
-        (3, 9_000, "backlogs in three queues"),
-        (10, 5_000, "backlogs in ten queues"),
-    )
+    for queues, jobs, title in ((3, 9_000, "backlogs in three queues"), (10, 5_000, "backlogs in ten queues"))
 } | {
     "queues-singly": Row(
         partial(measures.everyday, kind="plain", concurrency=1), {"ours": 2_500}, rate("one job at a time"), MANY
     ),
 }
-"""These rows have a table of their own, so that they can be measured without the others."""
+"""These rows have a table of their own, which begins with the row `plain`."""
 
 IN_DJANGO = {
     "django": Row(
@@ -323,17 +343,9 @@ TUNED = {
         (Line("from send to start, idle worker, median", "median", " ms", more=False),),
     ),
     "due": Row(
-        measures.due,
+        partial(measures.due, concurrency=100),
         {"ours6": 20_000, "blitzq": 20_000},
         (Line("20,000 jobs due at one instant, 99th percentile late", "p99", " ms", more=False),),
-    ),
-    "spread": Row(
-        partial(measures.due, step=0.01),
-        {"ours6": 500, "cauli": 500},
-        (
-            Line("a job due every 10 ms, 99th percentile late", "p99", " ms", more=False),
-            Line("of these, started before their time", "early", more=False, digits=3),
-        ),
     ),
     "memory": Row(
         measures.memory,
@@ -355,6 +367,7 @@ TUNED = {
     ),
 }
 
-ROWS = DISTANT | WAITING | EVERYDAY | QUEUES | IN_DJANGO | RUNNING_COSTS | RESUMING | LANES | TUNED | FEATURES
-GROUPS = {"features": FEATURES, "queues": QUEUES}
+ROWS = REALISTIC | DISTANT | WAITING | EVERYDAY | QUEUES | IN_DJANGO | RUNNING_COSTS | RESUMING | LANES | TUNED
+ROWS |= FEATURES
+GROUPS = {"features": tuple(FEATURES), "queues": ("plain", *QUEUES)}
 """Names for several rows at once."""

@@ -26,10 +26,6 @@ async def enqueue_many(arguments: Sequence[str]) -> None:
     await task.enqueue_many([(argument,) for argument in arguments])
 
 
-async def enqueue_at(argument: str, due: float) -> None:
-    await task.options(eta=datetime.fromtimestamp(due, UTC)).enqueue(argument)
-
-
 async def enqueue_many_at(arguments: Sequence[str], due: float) -> None:
     later = task.options(eta=datetime.fromtimestamp(due, UTC))
     await later.enqueue_many([(argument,) for argument in arguments])

@@ -26,10 +26,6 @@ async def enqueue_many(arguments: Sequence[str]) -> None:
     await mq.aenqueue_many([task.s(argument) for argument in arguments])
 
 
-async def enqueue_at(argument: str, due: float) -> None:
-    await task.at(datetime.fromtimestamp(due, UTC)).aenqueue(argument)
-
-
 async def enqueue_many_at(arguments: Sequence[str], due: float) -> None:
     later = task.at(datetime.fromtimestamp(due, UTC))
     await mq.aenqueue_many([later.s(argument) for argument in arguments])

@@ -8,7 +8,7 @@ from dataclasses import asdict
 from typing import Any
 
 from cauli import Cauli
-from handler import URL, become
+from handler import URL, become, share_libpython
 
 from adapters.everyday import PLAIN, QUEUES, Order, atotal, in_turn, order, total
 
@@ -48,4 +48,5 @@ def enqueue_many(arguments: Sequence[str]) -> None:
 
 def work(concurrency: int) -> None:
     slots = f"--io-concurrency {concurrency} --io-threads {concurrency}" if concurrency else ""
+    share_libpython()
     become(f"cauli-worker --app {__name__}:app --queues {','.join(QUEUES)}", slots)

@@ -1,4 +1,4 @@
-"""Dramatiq in one process. It restores no dataclass, so the job does."""
+"""Dramatiq, with a process for each core. It restores no dataclass, so the job does."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ from typing import Any
 
 import dramatiq
 from dramatiq.brokers.redis import RedisBroker
+from dramatiq.middleware import AsyncIO
 from dramatiq.results import Results
 from dramatiq.results.backends import RedisBackend
 from handler import URL, become
 
-from adapters.everyday import QUEUES, Order, in_turn, order, total
+from adapters.everyday import PLAIN, QUEUES, Order, atotal, in_turn, order, total
 
 began: dict[str, float] = {}
 took: dict[str, float] = {}
@@ -29,13 +30,20 @@ class Stopwatch(dramatiq.Middleware):
 broker = RedisBroker(url=URL)
 broker.add_middleware(Results(backend=RedisBackend(url=URL), result_ttl=3_600_000))
 broker.add_middleware(Stopwatch())
+if not PLAIN:
+    broker.add_middleware(AsyncIO())
 dramatiq.set_broker(broker)
 
 
-def task(fields: dict[str, Any]) -> dict[str, int]:
+def plain(fields: dict[str, Any]) -> dict[str, int]:
     return total(Order(**fields))
 
 
+async def awaited(fields: dict[str, Any]) -> dict[str, int]:
+    return await atotal(Order(**fields))
+
+
+task = plain if PLAIN else awaited
 actors = [
     dramatiq.actor(task, actor_name=queue, queue_name=queue, time_limit=30_000, store_results=True) for queue in QUEUES
 ]
@@ -45,5 +53,5 @@ def enqueue(argument: str) -> None:
     in_turn(actors, argument).send(asdict(order(argument)))
 
 
-def work(concurrency: int) -> None:
-    become(f"dramatiq {__name__} --processes 1", f"--threads {concurrency}" if concurrency else "")
+def work(_concurrency: int) -> None:
+    become(f"dramatiq {__name__}")
