@@ -77,7 +77,7 @@ def test_the_scripts_load_from_a_zipped_package(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(shutil.which("git") is None, reason="needs git")
 def test_a_checkout_with_autocrlf_changes_neither_scripts_nor_stored_data(tmp_path: Path) -> None:
-    stored = "tests/promises/stored/d465b2d/data/appendonlydir/appendonly.aof.2.incr.aof"  # has CRLF
+    stored = "tests/promises/stored/0.1/data/appendonlydir/appendonly.aof.2.incr.aof"  # has CRLF
     names = [".gitattributes", "tests/promises/.gitattributes", "Makefile", ".ci/venv", "native/build", stored]
     for name in names:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)

@@ -1,8 +1,7 @@
 """What the commands answer a machine: exit codes, and the fields of their JSON.
 
-`answers.txt` has command lines, each with what it is promised to answer. They are asked in this order, of the server
-that `stored/d465b2d` has left; those of `answers-COMMIT.txt`, of what that version has left. To promise more, add a
-line with a command, and once the tests pass:
+Each `answers-RELEASE.txt` has command lines, each with what it is promised to answer. They are run in this order, on
+the data in `stored/RELEASE`. To promise more, add a line with a command, and once the tests pass:
 
     PYTHONPATH=tests build/venv/bin/python -m promises.answers
 """
@@ -27,16 +26,7 @@ from echomq.wire import connect
 from support import embedded
 
 HERE = Path(__file__).parent
-PROMISED = {
-    "d465b2d": HERE / "answers.txt",
-    "970fa289": HERE / "answers-970fa289.txt",
-    "3d8a50fa": HERE / "answers-3d8a50fa.txt",
-    "8265a388": HERE / "answers-8265a388.txt",
-    "12e7b0d2": HERE / "answers-12e7b0d2.txt",
-    "d13819b9": HERE / "answers-d13819b9.txt",
-    "035600b4": HERE / "answers-035600b4.txt",
-    "242bd6a5": HERE / "answers-242bd6a5.txt",
-}
+PROMISED = {file.stem.removeprefix("answers-"): file for file in sorted(HERE.glob("answers-*.txt"))}
 """The files of answers, by the folder in `stored/` that they are about."""
 PROMPT = "$ "
 ID = re.compile("[A-Z]{3}[0-9A-Za-z]{11}")

@@ -1,6 +1,6 @@
 """A script that reads the exit codes and the JSON of the commands goes on reading them.
 
-`answers.txt` has what they are; `answers.py` says how to add what is new.
+The files `answers-RELEASE.txt` list them, and `answers.py` says how to add what is new.
 """
 
 from __future__ import annotations

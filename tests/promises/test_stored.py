@@ -55,7 +55,7 @@ def test_jobs_stored_by_version_0_4_are_processed_after_echomq_copy(
     """`make test-all` repeats this with Redis 7.0 as the destination, which refuses the embedded Valkey's dumps."""
     url = request.getfixturevalue(destination).url
     with embedded.folder() as home:
-        embedded.copy_folder(Path(__file__).with_name("stored") / "3d8a50fa", home)
+        embedded.copy_folder(Path(__file__).with_name("stored") / "0.4", home)
         copied = cli("copy", "--from-home", str(home), "--to", url)
         assert copied.returncode == 0, copied.stderr
         before, after = (home / "program.py").read_text().split("EchoMQ(home=HOME")

@@ -27,7 +27,7 @@ from support.raw import RawClient
 from support.requirements import each_server
 from support.servers import Kind, available, find_binary, wait_until
 
-STORED_BY_0_5 = Path(__file__).parents[2] / "promises" / "stored" / "8265a388"
+STORED_BY_0_5 = Path(__file__).parents[2] / "promises" / "stored" / "0.5"
 OLDER_SERVERS = [kind for kind in available() if not kind.expires_hash_fields]
 
 REDIS_7_COMMANDS = {
@@ -148,7 +148,7 @@ def test_folder_of_0_5_converts_at_its_next_rewrite(home: Path) -> None:
 @pytest.mark.extra
 @pytest.mark.parametrize("older", OLDER_SERVERS)
 def test_error_for_a_folder_of_0_5_on_an_older_server_gives_a_command_that_converts_it(home: Path, older: Kind) -> None:
-    copy_folder(STORED_BY_0_5.with_name("3d8a50fa"), home)
+    copy_folder(STORED_BY_0_5.with_name("0.4"), home)
     with pytest.raises(EmbeddedServerError, match="Don't run `--fix`") as caught, running(home, older):
         pass
     (command,) = (line for line in str(caught.value).splitlines() if "echomq copy" in line)

@@ -1,7 +1,7 @@
-"""A program that gave lanes limits, was rolled back to e54ea90 for one of its two queues, and is upgraded again.
+"""A program that gave lanes limits, was rolled back to 0.2 for one of its two queues, and is upgraded again.
 
 program.py write      made the data beside this file, once, with the first version that had `lane_rate`
-program.py rollback   then ran on it, once, with EchoMQ at e54ea90, and checked the way out of docs/upgrading.md
+program.py rollback   then ran on it, once, with EchoMQ 0.2, and checked the way out of docs/upgrading.md
 program.py read       is run with each later version on a copy of it
 
 All work in the folder $ECHOMQ_HOME. What rests, rests until 2066.

@@ -1,4 +1,4 @@
-"""A program of the time of d465b2d, which left one of everything that can be stored, and goes on with it.
+"""A program written for release 0.1, which left one of everything that can be stored, and goes on with it.
 
 program.py write   made the data beside this file, once, with EchoMQ at that commit
 program.py read    is run with each later version on a copy of it
@@ -77,7 +77,7 @@ coded = EchoMQ(default_queue="coded", codec=Backwards())
 
 
 def first_time() -> bool:
-    """Whether this is the time of d465b2d, when things went wrong."""
+    """Whether this is release 0.1, when things went wrong."""
     return not IDS.exists()
 
 

@@ -1,4 +1,4 @@
-"""A program of the time of e54ea90, which left one of everything that it was the first to store, and goes on with it.
+"""A program written for release 0.2, which left one of everything that it was the first to store, and goes on with it.
 
 program.py write   made the data beside this file, once, with EchoMQ at that commit
 program.py read    is run with each later version on a copy of it

@@ -1,4 +1,4 @@
-"""A program of the time of 035600b4 (0.8), which left what that release was the first to store.
+"""A program written for release 0.8, which left what that release was the first to store.
 
 program.py write   made the data beside this file, once, with EchoMQ at that commit
 program.py read    is run with each later version on a copy of it

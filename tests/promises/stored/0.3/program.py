@@ -1,4 +1,4 @@
-"""A program of the time of 970fa289 (0.3), which left what that release was the first to store, and an outbox.
+"""A program written for release 0.3, which left what that release was the first to store, and an outbox.
 
 program.py write   made the data and outbox.sql beside this file, once, with EchoMQ at that commit
 program.py read    is run with each later version on a copy of them

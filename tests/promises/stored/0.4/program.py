@@ -1,4 +1,4 @@
-"""A program of the time of 3d8a50fa (0.4), which left what that release was the first to store, and an outbox.
+"""A program written for release 0.4, which left what that release was the first to store, and an outbox.
 
 program.py write   made the data and outbox.sql beside this file, once, with EchoMQ at that commit and redis-py
 program.py read    is run with each later version on a copy of them
