@@ -22,6 +22,7 @@ from echomq import Cron, EchoMQ, Every, Exponential, Jitter, Retry, Snooze, Work
 from echomq.app.testing.throwaway_server import Throwaway
 from echomq.dashboard import dashboard_wsgi
 from echomq.dashboard.server import local_only, serving
+from echomq.identity.minter import Minter, wall_clock_ms
 from echomq.protocol.call import Call
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import history
@@ -102,6 +103,7 @@ def lively(url: str) -> Iterator[EchoMQ]:
     mail: 17 dead, 9 scheduled, 2 schedules. images: 5 dead, paused with 24 pending. billing: 4 retries, 6 scheduled, a
     schedule. reports: a flow that waits for one child, 2 schedules. imports: lane acme has a limit of 1, with 1 active
     and 11 pending; globex has 2 active; initech is paused with 3. webhooks: 42 pending and no worker.
+    The pending jobs have waited for up to 38 minutes.
     """
     with app(url) as mq:
         _write_history(mq)
@@ -118,7 +120,8 @@ def lively(url: str) -> Iterator[EchoMQ]:
                 time.sleep(0.05)
             log.setLevel(level)
             mq.queue("images").pause()
-            mq.enqueue_many(mq.jobs["shop.resize"].s(f"products/{n}.jpg") for n in range(24))
+            images = mq.jobs["shop.resize"]
+            mq.enqueue_many(_sent_earlier(images, 12 - n / 2).s(f"products/{n}.jpg") for n in range(24))
             yield mq
         finally:
             worker.stop()
@@ -168,8 +171,15 @@ def _send(mq: EchoMQ) -> None:
     mq.lane("acme", queue="imports").limit(1)
     mq.lane("initech", queue="imports").pause()
     for tenant, count in (("acme", 12), ("globex", 2), ("initech", 3)):
-        mq.enqueue_many(imports.options(lane=tenant).s(f"{tenant}/catalog-{n}.csv") for n in range(count))
-    mq.enqueue_many(mq.jobs["shop.notify"].s(f"https://{TENANTS[n % 4]}.example/orders/{n}") for n in range(42))
+        in_lane = imports.options(lane=tenant)
+        mq.enqueue_many(_sent_earlier(in_lane, 7 - n / 2).s(f"{tenant}/catalog-{n}.csv") for n in range(count))
+    for n in range(42):
+        _sent_earlier(mq.jobs["shop.notify"], 38 - n * 0.9).enqueue(f"https://{TENANTS[n % 4]}.example/orders/{n}")
+
+
+def _sent_earlier(job, minutes: float):
+    """Give the job's next send an id from so many minutes ago. A job's waiting time counts from its id."""
+    return job.options(id=Minter(clock_ms=lambda: wall_clock_ms() - int(minutes * 60_000)).mint())
 
 
 def _settled(mq: EchoMQ) -> bool:
