@@ -18,11 +18,19 @@ EXAMPLES = ROOT / "examples"
 _OUTSIDE = {
     ROOT / "README.md": "index.md",
     ROOT / "CONTRIBUTING.md": "contributing.md",
+    ROOT / "tests" / "README.md": "tests.md",
     ROOT / "CHANGELOG.md": "changelog.md",
     ROOT / "bench" / "README.md": "benchmarks.md",
     EXAMPLES / "README.md": "examples/index.md",
 }
-_NOT_SEARCHED = {"benchmarks.md", "protocol.md", "reference/low-level.md", "reference/runtime.md", "reference/verbs.md"}
+_NOT_SEARCHED = {
+    "benchmarks.md",
+    "protocol.md",
+    "tests.md",
+    "reference/low-level.md",
+    "reference/runtime.md",
+    "reference/verbs.md",
+}
 """These use the words of the guides, and would be found first. Zensical's search can't rank a page lower."""
 _LANGUAGES = {
     ".html": "html",

@@ -1,4 +1,4 @@
-# This workflow has not yet run on GitHub. It has only been checked with actionlint: see CONTRIBUTING.md.
+# This workflow has not yet run on GitHub. It has only been checked with actionlint: see tests/README.md.
 name: Install
 
 on:

@@ -72,7 +72,7 @@ class Postgres:
         self._settings = settings
         programs = find_programs()
         if programs is None:
-            raise RuntimeError("no PostgreSQL here: see CONTRIBUTING.md, Tests")
+            raise RuntimeError("no PostgreSQL here: see tests/README.md, Writing a test")
         self._programs = programs
         # Keep the path short: a socket's path is limited to about 104 bytes.
         self.folder = Path(tempfile.mkdtemp(prefix="emq-pg-", dir="/tmp"))

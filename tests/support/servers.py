@@ -127,7 +127,7 @@ class Server:
         self.kind = chosen() if kind is None else kind
         binary = find_binary(self.kind)
         if binary is None:
-            raise RuntimeError(f"no {self.kind} binary here: see CONTRIBUTING.md, Servers")
+            raise RuntimeError(f"no {self.kind} binary here: see tests/README.md, Servers")
         self.binary = binary
         # Keep the path short: a socket's path is limited to about 104 bytes.
         self.folder = Path(tempfile.mkdtemp(prefix="emq-", dir="/tmp"))
