@@ -36,11 +36,11 @@ END = "<!-- `make bench` wrote what precedes -->\n"
 MANUAL_ROWS = (*REALISTIC, *DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, "start", "due", "memory", *RUNNING_COSTS)
 """The rows of docs/performance.md. The other rows go into bench/README.md."""
 HEADLINES = {
-    "spread": "Lateness of a job that is due every 10 ms, 99th percentile, in ms (less is better)",
-    "realistic": "A pydantic model of 1 kB written to PostgreSQL, jobs per second",
-    "plain": "An empty plain function, jobs per second",
-    "far-wait": "An async job that waits 5 ms, 1 ms from the server, jobs per second",
-    "far-auto": "The same with EchoMQ's `--concurrency auto`, once it has grown, jobs per second",
+    "spread": "Lateness of a job due every 10 ms: milliseconds, 99th percentile",
+    "realistic": "Writing a pydantic model of 1 kB to PostgreSQL: jobs per second",
+    "plain": "An empty plain function: jobs per second",
+    "far-wait": "An async job that waits 5 ms, 1 ms from the server: jobs per second",
+    "far-auto": "The same with EchoMQ's `--concurrency auto`, once it has grown: jobs per second",
 }
 """The rows of README.md, with their titles there."""
 COLUMNS = ("EchoMQ", "Celery", "Dramatiq")
@@ -98,9 +98,10 @@ def headlines(rounds: Rounds) -> str:
     for row, title in HEADLINES.items():
         line = ROWS[row].lines[0]
         figures = {LIBRARIES[key].name: median(seen, line.figure) for key, seen in rounds[row].items()}
-        cells = [report.written(figures[name]) if name in figures else ABSENT[row, name] for name in COLUMNS]
+        shown = {name: report.written(figure) + line.unit for name, figure in figures.items()}
+        cells = [shown.get(name) or ABSENT[row, name] for name in COLUMNS]
         fastest = (max if line.more else min)((name for name in figures if name != "EchoMQ"), key=figures.__getitem__)
-        text.append(f"| {title} | {' | '.join(cells)} | {fastest} {report.written(figures[fastest])} |")
+        text.append(f"| {title} | {' | '.join(cells)} | {fastest} {shown[fastest]} |")
     return "\n".join(text) + f"\n\n{repeat(rounds)}\n"
 
 
