@@ -70,6 +70,8 @@ def test_jobs_run_with_stubs_in_sys_modules(server, monkeypatch, stub, run):
     with EchoMQ(server.url) as mq, monkeypatch.context() as patch:
         for name in NAMES:
             patch.setitem(sys.modules, name, STUBS[stub]())
+        # This module imports from `sqlalchemy.orm`, and an earlier test may have loaded it already.
+        patch.delitem(sys.modules, "echomq.app.jobs.resuming.session_writes", raising=False)
         function = mq.job(name="total")(total)
         mq.job(name="yearly", schedule=Cron("0 0 1 1 *"))(price)
         if run == "worker":

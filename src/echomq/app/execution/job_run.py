@@ -129,7 +129,8 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
 
     def note_dependencies(self, values: Collection[object]) -> None:
         """See `ContextSource`."""
-        if loaded("sqlalchemy.orm"):  # otherwise the app has no sessions, and SQLAlchemy may not be installed
+        # Without this module the app has no sessions, and SQLAlchemy may not be installed.
+        if loaded("sqlalchemy.orm", "Session", "SessionTransaction", "scoped_session"):
             from echomq.app.jobs.resuming.session_writes import watch
 
             self.sessions = [found for value in values if (found := watch(value)) is not None]
