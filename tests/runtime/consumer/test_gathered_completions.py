@@ -60,6 +60,7 @@ class Backlog:
 
     async def _is_quiet_after_beat(self) -> bool:
         await self.consumer.beat()
+        await self.consumer._chores.join()  # their scripts would count as transitions
         await until(lambda: not self.consumer._fetcher.under_way)
         return self.settled() == 0
 
