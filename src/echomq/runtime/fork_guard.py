@@ -61,7 +61,7 @@ def _after_fork_in_child() -> None:
     forks += 1
     if _loops:
         _reset_standard_streams()
-    for loop, thread in tuple(_loops.values()):
+    for loop, thread in list(_loops.values()):
         if thread != threading.get_ident() or loop.is_closed():
             continue  # only an open loop in the thread that forked can run in the child
         loop.call_soon(end_copy)

@@ -28,7 +28,7 @@ class JobDigests:
     def imported(self) -> Mapping[str, str]:
         """Return the digests of the jobs that were registered after the start, by name and alias."""
         if len(self._names) != len(self._names_at_start) + len(self._imported):
-            jobs = tuple(self._names.items())  # copy, because another thread may be importing further jobs
+            jobs = dict(self._names).items()  # copy, because another thread may be importing further jobs
             self._imported = {
                 name: self._imported.get(name) or self._digest_of(job)
                 for name, job in jobs

@@ -61,7 +61,7 @@ class PoolLoading:
         if not (errors := self._pool.errors()) and not self._is_warming:
             return {}
         failed = {needs for needs in errors if not self._pool.has_loaded(needs)}
-        jobs = tuple(self._mq.names.items())
+        jobs = dict(self._mq.names).items()
         names = [name for name, job in jobs if self._is_warming or (job.defaults.process and needs_of(job) in failed)]
         problem = ", and ".join(sorted(set(errors.values()))) or "the job processes are still loading"
         return {"load_problem": cut(problem, 500), "cannot_run": sorted(names)}

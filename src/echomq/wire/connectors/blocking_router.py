@@ -122,7 +122,7 @@ class BlockingRouter:
 
         Return False, without running it, if too many such threads are still running.
         """
-        self._threads -= {thread for thread in tuple(self._threads) if not thread.is_alive()}
+        self._threads -= {thread for thread in list(self._threads) if not thread.is_alive()}
         if len(self._threads) >= _MAX_THREADS:
             return False
         if (thread := start_thread(work, "echomq-cluster", uses_connector=True)) is not None:
@@ -132,16 +132,16 @@ class BlockingRouter:
 
     def is_used_by_this_thread(self) -> bool:
         """Return whether this thread is in the middle of a call to any node."""
-        return any(connector.internal_is_used_by_this_thread() for connector in tuple(self._nodes.values()))
+        return any(connector.internal_is_used_by_this_thread() for connector in list(self._nodes.values()))
 
     def finish(self) -> None:
         """Wait up to `timeout` for housekeeping, unless the home node is down."""
         until = time.monotonic() + self._options.timeout
-        for thread in tuple(self._threads):
+        for thread in list(self._threads):
             thread.join(0 if self.slots.home.lasted_s() else until - time.monotonic())
 
     def close(self) -> None:
         """Close the connections to all nodes."""
         self._closed = True
-        for connector in tuple(self._nodes.values()):
+        for connector in list(self._nodes.values()):
             connector.close()

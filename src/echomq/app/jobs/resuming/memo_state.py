@@ -214,9 +214,7 @@ class MemoState:
         with suppress(asyncio.CancelledError):  # keep the function's original error
             while self._is_busy() and not is_interrupted:  # noqa: ASYNC110  (threads set no event)
                 await asyncio.sleep(_POLL_S)
-        if tasks := {
-            step_task for step_task in tuple(self.open.values()) if step_task and step_task.get_loop() is loop
-        }:
+        if tasks := {step_task for step_task in list(self.open.values()) if step_task and step_task.get_loop() is loop}:
             for step_task in tasks:
                 if not step_task.cancelling():
                     step_task.cancel()
@@ -244,7 +242,7 @@ class MemoState:
 
     def _is_busy(self) -> bool:
         """Whether any open step can still finish. A step on a stopped event loop never will."""
-        return any(task is None or task.get_loop().is_running() for task in tuple(self.open.values()))
+        return any(task is None or task.get_loop().is_running() for task in list(self.open.values()))
 
     # Methods that determine how the run ended
 
