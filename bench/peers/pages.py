@@ -10,7 +10,6 @@ import textwrap
 import time
 from pathlib import Path
 
-import report
 from chart import bars
 from environments import ROOT, versions
 from field import Field
@@ -98,7 +97,8 @@ def headlines(rounds: Rounds) -> str:
     for row, title in HEADLINES.items():
         line = ROWS[row].lines[0]
         figures = {LIBRARIES[key].name: median(seen, line.figure) for key, seen in rounds[row].items()}
-        shown = {name: report.written(figure) + line.unit for name, figure in figures.items()}
+        _title, entries = next(lines(rounds, [row]))
+        shown = {LIBRARIES[entry.key].name: entry.figure for entry in entries}
         cells = [shown.get(name) or ABSENT[row, name] for name in COLUMNS]
         fastest = (max if line.more else min)((name for name in figures if name != "EchoMQ"), key=figures.__getitem__)
         text.append(f"| {title} | {' | '.join(cells)} | {fastest} {shown[fastest]} |")
