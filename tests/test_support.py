@@ -15,8 +15,9 @@ from support.requirements import require_compiler
 ROOT = Path(__file__).parent.parent
 
 CASES = """
-import asyncio, threading, time
+import asyncio, logging, threading, time
 import pytest
+from echomq.app.own_loggers import protect_loggers
 
 async def test_a_coroutine_runs(queue):
     await asyncio.sleep(0)
@@ -32,6 +33,10 @@ def test_a_function_that_hangs():
         time.sleep(100)
     except Exception:
         pass
+
+def test_a_log_call_with_a_bad_format():
+    protect_loggers()
+    logging.getLogger("echomq").warning("%d jobs", "three")
 
 def test_a_sound_server(server):
     with server.client() as client:
@@ -72,6 +77,7 @@ VERDICTS = {
     "test_a_coroutine_runs": "PASSED",
     "test_a_coroutine_that_hangs": "FAILED",
     "test_a_function_that_hangs": "FAILED",
+    "test_a_log_call_with_a_bad_format": "PASSED, ERROR",
     "test_a_sound_server": "PASSED",
     "test_a_stray_key": "PASSED, ERROR",  # the test itself passes, the check after it does not
     "test_a_stray_key_in_another_database": "PASSED, ERROR",
@@ -87,7 +93,7 @@ ALONE = ["-p", "no:cacheprovider", "-p", "no:xdist"]
 
 
 @pytest.mark.slow
-def test_harness_fails_tests_that_hang_or_leave_inconsistent_keys(tmp_path: Path) -> None:
+def test_harness_fails_tests_that_hang_log_a_bad_format_or_leave_inconsistent_keys(tmp_path: Path) -> None:
     cases = tmp_path / "test_cases.py"
     cases.write_text(CASES)
     done = subprocess.run(

@@ -111,3 +111,16 @@ def test_custom_logging_configuration_disables_the_fast_path(change: str, monkey
     assert only_reader(log, logging.INFO) is log.parent.handlers[0]
     CHANGES[change](log, monkeypatch)
     assert only_reader(log, logging.INFO) is None
+
+
+def test_handler_does_not_raise_if_stderr_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.stderr", stderr := io.StringIO())
+    log = logging.Logger("closed")  # noqa: LOG001  (as above)
+    log.addHandler(handler := BatchingHandler(LineFormatter()))
+    stderr.close()
+    log.info("alone")
+    with log_batch:
+        log.info("in a batch")
+    handler.stream = working = io.StringIO()
+    log.info("later")
+    assert working.getvalue() == "later\n"

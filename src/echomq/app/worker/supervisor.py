@@ -23,6 +23,7 @@ from typing import Any, Final, Unpack
 from echomq._system import system
 from echomq.app.app import App
 from echomq.app.did_you_mean import check_keywords
+from echomq.app.own_loggers import protect_loggers
 from echomq.app.processes.app_loader import Address, address_of
 from echomq.app.processes.pool_place import PROCESS_VARIABLE
 from echomq.app.processes.process_link import ChildProcess, LinkClosedError, ProcessLink, exit_text, start
@@ -121,6 +122,7 @@ class Supervisor:
         """
         if where := line_imported_by_child() or unguarded_line(self._address):
             raise missing_guard(where)
+        protect_loggers()
         leave_pid_1()
         system.use_utf8()  # the workers use UTF-8 too, and write to the same streams
         watcher = watch(Path.cwd(), self._queue_reload) if self._reload else None
