@@ -9,6 +9,7 @@ import pytest
 
 from echomq.runtime import Claimed
 from echomq.runtime.consumer import claim_ahead
+from echomq.runtime.consumer.settlement import Settlements
 from support.consumer_scene import ConsumerScene, until
 
 
@@ -68,3 +69,15 @@ async def test_slow_jobs_are_never_claimed_ahead(scene: ConsumerScene) -> None:
         scene.enqueue(count=300)
         await until(lambda: consumer.tally.completed == 300)
     assert (ahead, consumer.tally.released) == ({0}, 0)
+
+
+async def test_backlog_is_claimed_after_the_clock_has_jumped_back(
+    scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with scene.consuming(claim_ahead=True) as consumer:
+        with monkeypatch.context() as frozen:
+            frozen.setattr(claim_ahead, "monotonic", lambda: 1_577_836_800.0)
+            consumer._claim_ahead.count(Settlements([], []))
+        scene.enqueue(count=20)
+        await until(lambda: consumer.tally.completed == 20 or consumer.degraded.count)
+    assert (consumer.tally.completed, consumer.degraded.count) == (20, 0)

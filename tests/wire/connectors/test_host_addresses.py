@@ -37,8 +37,8 @@ def test_unresponsive_first_address_is_skipped_and_then_tried_last(server, tmp_p
         async_connection, "_with_timeout", lambda s, work: within(0.05 if tried == ["127.0.0.2"] else s, work)
     )
 
-    def two_addresses(_, port, look_up=socket.getaddrinfo, **options):
-        return [info for ip in ("127.0.0.2", "127.0.0.1") for info in look_up(ip, port, **options)]
+    def two_addresses(_, *args, look_up=socket.getaddrinfo):
+        return [info for ip in ("127.0.0.2", "127.0.0.1") for info in look_up(ip, *args)]
 
     async def forward(reader, writer):
         while data := await reader.read(1 << 16):
@@ -65,3 +65,16 @@ def test_unresponsive_first_address_is_skipped_and_then_tried_last(server, tmp_p
     with ExitStack() as sockets, asyncio.Runner(loop_factory=new_loop) as runner:
         runner.run(connect_twice())
     assert tried == ["127.0.0.2", "127.0.0.1", "127.0.0.1"]
+
+
+async def test_connects_through_a_getaddrinfo_wrapper_that_takes_no_keywords(start_server, monkeypatch):
+    server, look_up, hosts = start_server(tcp=True), socket.getaddrinfo, []
+
+    def ipv4_only(host, port, _family, *args):
+        hosts.append(host)
+        return look_up("127.0.0.1", port, socket.AF_INET, *args)
+
+    monkeypatch.setattr(socket, "getaddrinfo", ipv4_only)
+    async with await aconnect(f"valkey://localhost:{server.port}") as conn:
+        assert await conn.execute("ECHO", "hello") == b"hello"
+    assert hosts == ["localhost"]

@@ -41,17 +41,26 @@ class SlowDnsLoop(asyncio.SelectorEventLoop):
 def runner(monkeypatch):
     """A runner with a `SlowDnsLoop`. Of the lookups of blocking connections, only the first is slow."""
     monkeypatch.setattr(host_addresses, "LOOKUP_S", 1_000)
-    real, looked_up = socket.getaddrinfo, []
+    real, real_resolve, looked_up = socket.getaddrinfo, host_addresses.resolve, []
     with asyncio.Runner(loop_factory=SlowDnsLoop) as runner:
         loop = runner.get_loop()
 
+        def wait_for_name_server():
+            looked_up.append(HOST)
+            asyncio.run_coroutine_threadsafe(loop.wait_for_name_server(), loop).result()
+
         def getaddrinfo(host, *args, **options):
-            if host == HOST and ("type" in options or not looked_up):
-                looked_up.append(host)
-                asyncio.run_coroutine_threadsafe(loop.wait_for_name_server(), loop).result()
+            if host == HOST and not looked_up:
+                wait_for_name_server()
             return real("127.0.0.1" if host == HOST else host, *args, **options)
 
+        def resolve_for_async_connection(target):
+            if target.host == HOST:
+                wait_for_name_server()
+            return real_resolve(target)
+
         monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+        monkeypatch.setattr(host_addresses, "resolve", resolve_for_async_connection)
         yield runner
 
 

@@ -84,9 +84,10 @@ class RoundTrip:
     def when_back(self, back: Callable[[], object]) -> None:
         """Call `back` once the outstanding replies have arrived, but never before this method returns."""
         # Wait for the last unanswered call. Replies arrive in order unless a script had to be loaded, so that is
-        # usually the only wait.
+        # usually the only wait. Don't test for `asyncio.Future`: nest_asyncio replaces that class, and uvloop goes on
+        # using the original.
         for answer in reversed(self._answers):
-            if isinstance(answer, asyncio.Future) and not answer.done():
+            if not isinstance(answer, EchoMQError) and not answer.done():
                 answer.add_done_callback(partial(self._on_reply, back))
                 return
         self.is_back = True

@@ -25,7 +25,8 @@ def literal(target: Target) -> str | None:
 
 def resolve(target: Target) -> list[str]:
     """Return the host's IP addresses in the resolver's order, but with failed ones at the end. Raises `OSError`."""
-    found = socket.getaddrinfo(target.host, target.port, type=socket.SOCK_STREAM)
+    # Pass no keywords, like the standard library. Apps wrap this function, often with other names for its parameters.
+    found = socket.getaddrinfo(target.host, target.port, socket.AF_UNSPEC, socket.SOCK_STREAM)
     # Format each address with `getnameinfo`. Unlike the first item of the socket address, its result includes the scope
     # of a link-local address.
     ips = (socket.getnameinfo(info[4], socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)[0] for info in found)
