@@ -357,3 +357,32 @@ def test_log_timestamps_are_utc_in_any_time_zone() -> None:
         line = TextFormatter().format(logging.makeLogRecord({"created": 0, "msecs": 0}))
     time.tzset()
     assert line.startswith("1970-01-01 00:00:00,000Z ")
+
+
+OPENTELEMETRY = """
+import atexit
+from opentelemetry import _logs
+from opentelemetry.instrumentation.logging import LoggingInstrumentor
+from opentelemetry.sdk._logs import LoggerProvider
+from opentelemetry.sdk._logs.export import InMemoryLogRecordExporter, SimpleLogRecordProcessor
+
+provider, collector = LoggerProvider(), InMemoryLogRecordExporter()
+provider.add_log_record_processor(SimpleLogRecordProcessor(collector))
+_logs.set_logger_provider(provider)
+LoggingInstrumentor().instrument()
+atexit.register(lambda: print(*{each.log_record.severity_text for each in collector.get_finished_logs()}))
+"""
+"""What `opentelemetry-instrument` does before the program starts, with a collector in memory."""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("setup", ["", "mq.on_startup(lambda: logging.basicConfig())"], ids=["none", "basicConfig"])
+def test_worker_prints_errors_once_under_opentelemetry_and_exports_no_info_lines(
+    run: Run, tmp_path: Path, setup: str
+) -> None:
+    tasks = tmp_path / "tasks.py"
+    tasks.write_text(OPENTELEMETRY + tasks.read_text() + setup)
+    done = run()
+    assert done.stderr.count("bad attempt 1 dead") == 1, done.stderr
+    assert "good attempt 1 done" not in done.stderr
+    assert set(done.stdout.split()) == {"WARN", "ERROR"}

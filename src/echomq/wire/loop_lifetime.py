@@ -23,6 +23,15 @@ def background_task(
     return task
 
 
+def plain_task(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    """Start a task without the loop's task factory or a tracer's wrapper, for the steps of a stop.
+
+    A stop must work even if a job has installed a factory that raises. And if a wrapped task is cancelled before it has
+    started, Python warns that its coroutine was never awaited.
+    """
+    return asyncio.Task(work, loop=asyncio.get_running_loop())
+
+
 class KeptByLoop:
     """Lets the running loop keep `value` alive, through a timer, until `release` or the end of the loop."""
 

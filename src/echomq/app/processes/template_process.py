@@ -67,6 +67,19 @@ class _Child:
             self.status.send(b"%d" % number)
 
 
+def _renew_datadog_exporter() -> None:
+    """Work around a deadlock of ddtrace 4.16 in the forks of a fork.
+
+    After a fork, ddtrace renews its exporter only at the first span. If a process forks again before that, as the
+    template does, its later children hang at their own first span. So start a span here. It is never finished, and so
+    never sent.
+
+    Remove this once the versions of ddtrace in use can trace in every child of a fork that has made no span.
+    """
+    if (datadog := loaded("ddtrace.trace", "tracer")) is not None:
+        datadog.tracer.start_span("echomq.preload")
+
+
 class _TemplateLoop:
     def __init__(self, inbox: socket.socket, main: ForkedMain, mask: Iterable[int]) -> None:
         self._inbox, self._main, self._mask = inbox, main, mask
@@ -80,6 +93,7 @@ class _TemplateLoop:
         report = os.fsencode(", ".join(sorted(set(self._connections.drop()))))
         with suppress(ConnectionError):  # the parent is gone
             inbox.send(report[: REPORT_BYTES - 1] + b"\n")
+        _renew_datadog_exporter()
         self._exits, self._wakeup = socket.socketpair()
         self._wakeup.setblocking(False)
         signal.set_wakeup_fd(self._wakeup.fileno(), warn_on_full_buffer=False)

@@ -505,3 +505,26 @@ def test_preload_is_refused_outside_linux_before_the_app_is_imported(monkeypatch
     monkeypatch.setattr(system, "CAN_PRELOAD", False)
     with pytest.raises(InvalidInputError, match="--preload needs Linux"), preloaded(Address("no_such_module:mq")):
         pass
+
+
+DATADOG = """
+import os
+from pathlib import Path
+
+class tracer:
+    def start_span(name):
+        with Path("spans").open("a") as file:
+            print(0, os.getpid(), file=file)
+"""
+"""Stands in for `ddtrace.trace`, which would try to reach Datadog's agent."""
+
+
+@pytest.mark.slow
+def test_template_starts_one_datadog_span_before_it_forks(start: Start, mq: EchoMQ, tmp_path: Path) -> None:
+    (tmp_path / "ddtrace").mkdir()
+    (tmp_path / "ddtrace" / "__init__.py").touch()
+    (tmp_path / "ddtrace" / "trace.py").write_text(DATADOG)
+    worker = start(more="import ddtrace.trace")
+    mq.job(name="draws")(lambda: None).enqueue().get(timeout=50)
+    wait_until(worker.templates)
+    assert noted(tmp_path / "spans") == [(0, *worker.templates())]

@@ -24,12 +24,14 @@ from echomq.identity.errors import InvalidInputError
 from echomq.identity.loaded_modules import loaded
 from echomq.identity.once import Once
 from echomq.runtime import fork_guard
-from echomq.wire.gevent_patches import threads_are_greenlets
+from echomq.wire.gevent_patches import connections_need_their_thread, threads_are_greenlets
 
 log: Final = logging.getLogger("echomq.worker")
 
 MARGIN_S: Final = 10.0
 """How much longer than the grace period to wait for a stopping process to exit."""
+
+_EVENTLET_PATCHES: Final = ("os", "select", "socket", "thread", "time")
 
 _dropped_output: Final = Once()
 
@@ -53,6 +55,18 @@ def check_can_run_loop() -> None:
         "burst=True).serve()` to run the waiting jobs, `await Worker(mq).serve()` to serve until stopped, or `task = "
         "asyncio.create_task(Worker(mq).serve())` to serve in the background"
     )
+
+
+def warn_if_monkey_patched() -> None:
+    """Warn of eventlet's patches, and of gevent's partial ones. They are not refused, because coroutines still run."""
+    eventlet = loaded("eventlet.patcher", "is_monkey_patched")
+    has_eventlet = eventlet is not None and any(map(eventlet.is_monkey_patched, _EVENTLET_PATCHES))
+    if has_eventlet or connections_need_their_thread():
+        log.warning(
+            "%s has monkey-patched this process, so plain jobs can hang forever: patch only in your web server's entry "
+            "point, not in a module that the jobs import",
+            "eventlet" if has_eventlet else "gevent (which `import grequests` also uses)",
+        )
 
 
 def is_main_program() -> bool:

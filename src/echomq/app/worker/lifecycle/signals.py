@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import signal
-import socket
 import sys
 import threading
 import time
@@ -23,6 +22,7 @@ from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
 from echomq.app.worker.lifecycle.own_process import log
 from echomq.runtime import fork_guard
 from echomq.runtime.cancellation import current
+from echomq.wire.gevent_patches import unpatched_socketpair
 
 _ACKNOWLEDGED: Final = 0
 _CLOSED: Final = 255
@@ -273,7 +273,7 @@ class SecondSignal:
         self._on_first = on_first
         self._numbers = numbers
         self._may_exit = may_exit
-        self._reader, self._writer = socket.socketpair()
+        self._reader, self._writer = unpatched_socketpair()
         self._writer.setblocking(False)
         self._loop_fd = signal.set_wakeup_fd(self._writer.fileno(), warn_on_full_buffer=False)
         threading.Thread(target=self._watch, name="echomq signals", daemon=True).start()
