@@ -21,6 +21,7 @@ from echomq.protocol.backoff import Exponential, delay_ms
 from echomq.protocol.call import Call
 from echomq.runtime.active_jobs import ActiveJob, ActiveJobs
 from echomq.runtime.connection_factory import ConnectionFactory
+from echomq.runtime.loop_watch import LoopWatch, OnBroken
 from echomq.runtime.periodic_loop import log, log_failed_beat
 from echomq.wire import Connector
 from echomq.wire.connector_options import DEFAULT
@@ -63,6 +64,11 @@ class LeaseKeeper:
         self._stopping = False
         self._thread: threading.Thread | None = None
         self._connector: Connector | None = None
+        self._watch = LoopWatch("the renewal of leases")
+
+    def internal_watch(self, on_broken: OnBroken) -> None:
+        """Call `on_broken` if the thread ends by itself or keeps failing."""
+        self._watch.on_broken = on_broken
 
     async def start(self) -> None:
         """Start the thread."""
@@ -192,6 +198,15 @@ class LeaseKeeper:
             return not self._stopping
 
     def _run(self) -> None:
+        try:
+            self._renew_until_stopped()
+        except BaseException as error:
+            if not self._watch.report(error):
+                raise
+        finally:
+            self._disconnect()
+
+    def _renew_until_stopped(self) -> None:
         failures = 0
         pause_ms = 0
         while self._wait(pause_ms):
@@ -204,13 +219,13 @@ class LeaseKeeper:
                 failures = 0
             except Exception as error:  # noqa: BLE001  (it is logged, and leases must go on)
                 failures += 1
+                self._watch.note_failure(error, failures)
                 # Retry sooner than the other loops do: only half of the lease is left.
                 shortest = min((active_jobs.lease_ms for active_jobs in list(self._due)), default=1_000)
                 pause_ms = delay_ms(Exponential(max(shortest // 16, 1), max(shortest // 2, 1)), failures)
                 pause_ms = min(pause_ms, _MAX_RETRY_MS)
                 if failures.bit_count() == 1:  # the 1st, 2nd, 4th, 8th, ...
                     log_failed_beat(self.name, error, failures, pause_ms)
-        self._disconnect()
 
 
 def _next_renewal(active_jobs: ActiveJobs, now: float) -> float:

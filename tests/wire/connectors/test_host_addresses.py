@@ -5,13 +5,17 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+import time
 from contextlib import ExitStack
 
 import pytest
 import uvloop
 
+from echomq.protocol.backoff import Fixed
+from echomq.protocol.discovery import clock
 from echomq.wire import aconnect
-from echomq.wire.connectors import async_connection, host_addresses
+from echomq.wire.connectors import async_connection, async_reconnect, host_addresses
+from support.consumer_scene import until
 from support.deployments.certificates import Authority
 from support.requirements import require_linux
 
@@ -78,3 +82,21 @@ async def test_connects_through_a_getaddrinfo_wrapper_that_takes_no_keywords(sta
     async with await aconnect(f"valkey://localhost:{server.port}") as conn:
         assert await conn.execute("ECHO", "hello") == b"hello"
     assert hosts == ["localhost"]
+
+
+async def test_reconnect_that_fails_with_a_foreign_error_pauses_and_recovers(start_server, monkeypatch):
+    server, attempts = start_server(tcp=True), []
+
+    def refuse(*_):
+        attempts.append(time.monotonic())
+        raise ValueError("private addresses are not allowed")
+
+    async with await aconnect(f"valkey://localhost:{server.port}", timeout=60) as conn:
+        with server.client() as client, monkeypatch.context() as patch:
+            patch.setattr(socket, "getaddrinfo", refuse)
+            patch.setattr(async_reconnect, "RECONNECT", Fixed(30))
+            client.execute("CLIENT", "KILL", "TYPE", "normal")
+            reply = asyncio.ensure_future(conn.run(clock(), timeout=60))
+            await until(lambda: len(attempts) >= 3)
+        assert await reply > 0
+    assert attempts[2] - attempts[0] > 0.05

@@ -90,6 +90,7 @@ class Shutdown:
             # settle, and the shutdown can end now.
             self._end_if_settled(under_way)
         if self.phase is ShutdownPhase.SIGN_OFF and now >= self.ends_at:
+            self.phase = ShutdownPhase.OVER
             if unsettled := len(self._active_jobs.active):
                 log.warning(
                     "queue %s: could not record the outcome of %s; %s will expire",
@@ -97,7 +98,6 @@ class Shutdown:
                     counted(unsettled, "job"),
                     "its lease" if unsettled == 1 else "their leases",
                 )
-            self.phase = ShutdownPhase.OVER
 
     def _end_if_settled(self, under_way: bool) -> None:
         if not self._active_jobs.active and not under_way:

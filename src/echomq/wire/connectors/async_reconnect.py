@@ -39,6 +39,7 @@ from echomq.wire.connector_options import RECONNECT, ConnectorOptions
 from echomq.wire.connectors import host_addresses
 from echomq.wire.connectors.async_connection import AsyncCall, AsyncConnection, call_in_thread, fail, ignore_outcome
 from echomq.wire.connectors.blocking_connection import ask_once
+from echomq.wire.foreign_errors import UnexpectedConnectError
 from echomq.wire.handshake import PERMANENT_ERRORS, ClusterFoundError, handshake
 from echomq.wire.loop_lifetime import background_task
 from echomq.wire.outage import SILENCE_CAUSE, Outage, Reachability
@@ -387,6 +388,12 @@ class Reconnector:
                 if once:
                     return error
                 _log.debug("connection attempt %d failed: %s", self._failures, error)
+            except Exception as error:
+                if once:
+                    raise
+                unexpected = UnexpectedConnectError(f"cannot connect to {self._address}: {error!r}")
+                unexpected.__cause__ = error
+                self._connect_failed(unexpected, began)
             else:
                 if connection is not None:
                     self._use(connection)

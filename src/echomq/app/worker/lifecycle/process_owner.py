@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Protocol
 
@@ -84,7 +84,8 @@ class ProcessOwner:
             own_process.run_to_completion(runner, self._serve_with_signals(), lambda: self._stopping.takes_requests)
         except BaseException:
             if self._stopping.has_failed:
-                self._close_or_exit(runner)
+                with suppress(Exception):  # what broke the worker may break this too, and must not hide the cause
+                    self._close_or_exit(runner)
             else:
                 runner.close()
             raise
@@ -137,7 +138,7 @@ class ProcessOwner:
     # Methods that the worker calls while it serves
 
     def note_cut_short(self) -> None:
-        """Record that the worker abandoned its startup or an overdue job, either of which may still be running."""
+        """Record that the worker abandoned its startup, its stop or an overdue job, which may still be running."""
         self._was_cut_short = True
 
     def hold(self, held: HeldJobs, queue: str, active: ActiveJob, is_running: bool, *, can_isolate: bool) -> bool:
@@ -149,7 +150,7 @@ class ProcessOwner:
         self.note_cut_short()
         if can_isolate and self._must_stall(active):
             log.warning(
-                "job %s (%s) was still running after the worker lost its lifespan, and may have caused that; it will "
+                "job %s (%s) was still running after the worker failed, and may have caused that; it will "
                 "stall instead of being handed back, and will be isolated after its second stall",
                 active.job.id,
                 name_in(active.job.payload, len(active.job.payload)),
@@ -161,7 +162,7 @@ class ProcessOwner:
         return self._may_end_process() and self._end.hold(held, queue, active, is_running=is_running)
 
     def _must_stall(self, active: ActiveJob) -> bool:
-        """Whether a job is suspected of ending the lifespan. If it were handed back, it could stop every worker.
+        """Whether a job is suspected of making the worker fail. If it were handed back, it could stop every worker.
 
         It stalls only until it is isolated, so that a service's restarts never make an innocent job dead.
         """
@@ -173,13 +174,19 @@ class ProcessOwner:
 
         Safe in any thread.
         """
+        self._end_after(CLEANUP_TIMEOUT_S, "the worker was told to stop at once")
 
+    def limit_end_of_broken_worker(self) -> None:
+        """End the process after `end_s`, even if a shutdown hook blocks the event loop."""
+        self._end_after(self.end_s, "the broken worker did not stop in time")
+
+    def _end_after(self, seconds: float, why: str) -> None:
         def end() -> None:
             if self._may_end_process():
-                self._end.now("the worker was told to stop at once")
+                self._end.now(why)
 
         if self._may_end_process():
-            call_after(CLEANUP_TIMEOUT_S, end)
+            call_after(seconds, end)
 
     def limit_hooks_before_restart(self) -> None:
         """If the process is to be restarted, give the shutdown hooks no longer than the grace period."""
