@@ -97,7 +97,7 @@ def test_worker_obeys_sigterm_after_gevent_has_patched_sockets(start: Start, app
     ("patch", "named"),
     [
         (GREQUESTS, ["gevent"]),
-        ("import eventlet; eventlet.monkey_patch(socket=True)\n", ["eventlet"]),
+        ("import eventlet; eventlet.monkey_patch(time=True)\n", ["eventlet"]),
         ("import eventlet; from gevent import monkey; monkey.patch_ssl()\n", []),
     ],
     ids=["grequests", "eventlet", "harmless"],
