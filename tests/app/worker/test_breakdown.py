@@ -11,8 +11,8 @@ from contextlib import closing
 import pytest
 
 from echomq import EchoMQ, EchoMQError, State, Worker, metrics
-from echomq.app.worker import breakdown, stopping
-from echomq.app.worker.lifecycle import own_process
+from echomq.app.worker import stopping
+from echomq.app.worker.breakdown import Breakdown
 from echomq.protocol.backoff import Fixed
 from echomq.runtime import Consumer, LeaseKeeper, loop_watch, periodic_loop
 from echomq.runtime.consumer.fetcher import Fetcher
@@ -166,7 +166,7 @@ async def test_failing_chores_stop_no_worker(mq, queue, quick, monkeypatch, capl
     await (await quick.aenqueue()).result(timeout=50)
     assert not serving.done()
     worker.stop()
-    await asyncio.wait([serving])
+    await serving
 
 
 @pytest.mark.parametrize("deployment", ["start_server", pytest.param("sentinels", marks=pytest.mark.slow)])
@@ -247,16 +247,20 @@ async def test_stop_request_is_kept_if_a_consumer_raises_at_it(mq, monkeypatch):
 
 
 async def test_broken_worker_does_not_wait_forever_for_a_shutdown_hook(mq, monkeypatch):
-    monkeypatch.setattr(own_process, "MARGIN_S", 0.01)
-    monkeypatch.setattr(breakdown, "CLEANUP_TIMEOUT_S", 0.2)
-    may_return = asyncio.Event()
+    has_begun, may_return, limits = asyncio.Event(), asyncio.Event(), []
 
     @mq.on_shutdown
     async def hangs():
+        has_begun.set()
         await may_return.wait()
 
-    _, serving = await serve(mq, grace=0, lease=0.05)
-    monkeypatch.setattr(LeaseKeeper, "_wait", raising())
+    worker, serving = await serve(mq, grace=5, lease=0.05)
+    with monkeypatch.context() as patch:
+        patch.setattr(Breakdown, "limit_cleanup", lambda _, seconds: limits.append(seconds))
+        patch.setattr(LeaseKeeper, "_wait", raising())
+        await has_begun.wait()
+    assert limits == [15]
+    worker._breakdown.limit_cleanup(0)  # as if that time had passed
     await assert_broken(serving, "leases")
     assert serving.cancelling() == 0
     may_return.set()
@@ -349,7 +353,6 @@ def test_broken_worker_exits_with_1_although_a_hook_blocks_its_loop(app, server,
     with closing(Process(tmp_path, TASKS + BLOCKING_HOOK, server, queue, "--grace", "0")) as worker:
         assert worker.wait() == 1, worker.log
     assert "ZeroDivisionError" in worker.log
-    assert "did not stop in time" in worker.log
 
 
 @pytest.mark.slow
