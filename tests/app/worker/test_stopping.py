@@ -103,4 +103,6 @@ def test_manuals_recipe_lets_a_job_use_a_thread_pool_after_ctrl_c(server, tmp_pa
     (tmp_path / "tasks.py").write_text(INTERRUPTED_TASKS)
     done = python("program.py", folder=tmp_path, ECHOMQ_URL=server.url)
     assert done.stdout == "ADA@EXAMPLE.ORG\n"
-    assert done.stderr.endswith("KeyboardInterrupt\n")
+    # Ctrl-C may interrupt `get()` before its coroutine has started, and Python warns of that at the exit.
+    last_lines = [line for line in done.stderr.splitlines() if "'Client.aending' was never awaited" not in line]
+    assert last_lines[-1] == "KeyboardInterrupt", done.stderr
