@@ -165,8 +165,10 @@ async def test_failing_chores_stop_no_worker(mq, queue, quick, monkeypatch, capl
     await until(has_failed_three_times)
     await (await quick.aenqueue()).result(timeout=50)
     assert not serving.done()
+    caplog.set_level(logging.INFO, "echomq")
     worker.stop()
     await serving
+    assert any("could not unregister" in message and "PatchError" in message for message in caplog.messages)
 
 
 @pytest.mark.parametrize("deployment", ["start_server", pytest.param("sentinels", marks=pytest.mark.slow)])

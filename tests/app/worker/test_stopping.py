@@ -87,9 +87,18 @@ from echomq import EchoMQ
 
 mq = EchoMQ(max_attempts=1)
 signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell may have started the tests with SIGINT ignored
+is_waiting, aending = threading.Event(), mq.aending
+
+async def note_and_wait(*arguments):
+    is_waiting.set()
+    return await aending(*arguments)
+
+mq.aending = note_and_wait
 
 @mq.job
 async def send(to):
+    while not is_waiting.is_set():  # an earlier Ctrl-C would leave the coroutine of get() unstarted, and Python warns
+        await asyncio.sleep(0.001)
     signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
     await sys.modules["__main__"].worker._stopping.requested.wait()
     print(await asyncio.to_thread(str.upper, to))
@@ -103,6 +112,4 @@ def test_manuals_recipe_lets_a_job_use_a_thread_pool_after_ctrl_c(server, tmp_pa
     (tmp_path / "tasks.py").write_text(INTERRUPTED_TASKS)
     done = python("program.py", folder=tmp_path, ECHOMQ_URL=server.url)
     assert done.stdout == "ADA@EXAMPLE.ORG\n"
-    # Ctrl-C may interrupt `get()` before its coroutine has started, and Python warns of that at the exit.
-    last_lines = [line for line in done.stderr.splitlines() if "'Client.aending' was never awaited" not in line]
-    assert last_lines[-1] == "KeyboardInterrupt", done.stderr
+    assert done.stderr.endswith("KeyboardInterrupt\n")
