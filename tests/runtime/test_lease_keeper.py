@@ -12,6 +12,7 @@ from echomq.protocol.replies import Claimed
 from echomq.runtime import LeaseKeeper
 from support.consumer_scene import ConsumerScene, until
 from support.servers import wait_until
+from support.shortages import no_threads
 
 MINUTE = 60_000
 LEASE = 1_000
@@ -193,3 +194,13 @@ async def test_keeper_renews_leases_after_a_server_restart(
             await until(lambda: consumer.tally.completed == 1)
             assert lapses(scene, job_id) == 0
         await keeper.stop()
+
+
+async def test_keeper_that_could_not_start_its_thread_starts_the_next_time(scene: ConsumerScene) -> None:
+    keeper, before = LeaseKeeper(scene.dial), set(threading.enumerate())
+    with no_threads(), pytest.raises(RuntimeError, match="can't start new thread"):
+        await keeper.start()
+    await keeper.start()
+    started = [thread.name for thread in set(threading.enumerate()) - before]
+    await keeper.stop()
+    assert "echomq leases" in started

@@ -5,6 +5,9 @@ blocked for longer than `stuck_ms`, so that a hung worker does not keep its jobs
 
 A renewal also picks up cancel requests and renews each job's *marker*: its `:lock` key, which marks the job as running.
 Markers are first set shortly after a claim, in one batch, for the jobs that are still active.
+
+If a renewal is overdue, as when the server accepts no more clients, the consumer renews the lease on its own
+connection: see `maintenance/lapse_sweep.py`.
 """
 
 from __future__ import annotations
@@ -74,8 +77,9 @@ class LeaseKeeper:
         """Start the thread."""
         if self._thread is None:
             self._stopping = False
-            self._thread = threading.Thread(target=self._run, name="echomq leases", daemon=True)
-            self._thread.start()
+            thread = threading.Thread(target=self._run, name="echomq leases", daemon=True)
+            thread.start()
+            self._thread = thread  # only now, so that a start that has failed can be repeated
 
     async def stop(self) -> None:
         """Stop the thread after its current call. Wait only briefly for that, since it may hang in a DNS lookup."""

@@ -94,6 +94,22 @@ def test_sweep_renews_the_leases_its_caller_holds(one: OneJob) -> None:
     assert one.sweep(held=[first]).recovered == (one.id,)
 
 
+def test_sweep_renews_its_callers_leases_before_they_expire_and_never_shortens_them(one: OneJob) -> None:
+    def deadline():
+        return float(one.conn.execute("ZSCORE", keys(one.queue).active, one.id))
+
+    (job,) = one.conn.run(jobs.claim_many(one.queue, 1, lease_ms=600_000)).jobs
+    claimed_until = deadline()
+    one.sweep(held=[job], lease_ms=1)
+    one.sweep(held=[job._replace(attempts=7), job._replace(id=mint())], lease_ms=3_600_000)
+    assert deadline() == claimed_until
+    assert one.sweep(held=[job], lease_ms=3_600_000).reprieved == 0
+    assert deadline() >= claimed_until + 3_000_000
+    one.conn.run(jobs.release(one.queue, one.id, job.token))
+    one.sweep(held=[job])
+    assert one.conn.execute("ZCARD", keys(one.queue).active) == 0
+
+
 def test_end_delay_requires_the_token_that_delayed_the_job(one: OneJob) -> None:
     job = one.claim()
     assert not one.conn.run(end_delay(one.queue, job))

@@ -6,15 +6,16 @@ For what an app's worker then does with such a job, see `app/execution/lapsed_jo
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from functools import partial
 from time import monotonic
 from typing import Final
 
 from echomq.identity.text import counted
 from echomq.protocol.call import Call
-from echomq.protocol.errors import STALLED
-from echomq.protocol.replies import Sweep
-from echomq.protocol.verbs.jobs import LEASE_MS
+from echomq.protocol.errors import STALLED, EchoMQError
+from echomq.protocol.replies import Claimed, Sweep
+from echomq.protocol.verbs.jobs import LEASE_MS, extend_many
 from echomq.protocol.verbs.lapses import LapseRules, Recovery, recover
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.error_text import one_line
@@ -23,6 +24,7 @@ from echomq.runtime.maintenance.parent_deaths import ParentDeaths
 from echomq.runtime.outcomes import Lapsed
 from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
+from echomq.wire.connectors.async_connection import ignore_outcome
 
 LIMIT: Final = 50
 
@@ -50,7 +52,7 @@ class LapseSweep:
         self._limit = limit
         self._active = active
         self._then = then
-        self._lease_s = lease_ms / 1_000
+        self._lease_ms = lease_ms
         self._reprieve_s = 0.0 if rules is None else rules.reprieve_ms / 1_000
         self._build = partial(
             recover, self._queue, max_stalled=max_stalled, rules=rules, limit=limit, worker=worker, lease_ms=lease_ms
@@ -70,15 +72,26 @@ class LapseSweep:
     def call(self) -> Call[Recovery]:
         """Return the call that sweeps for expired leases.
 
-        The call spares this consumer's own jobs, which are still running even if an outage has delayed their renewal.
+        The call also renews this consumer's overdue leases. So its jobs survive an outage, and a time in which the
+        lease keeper can't open its own connection.
         """
-        soon = monotonic() + self._lease_s / 3
-        held = [
+        held = self._overdue()
+        return self._build(held=held) if held else self._default_call
+
+    def renew_overdue(self, conn: AsyncConnector) -> None:
+        """Renew the overdue leases without a sweep. Errors are ignored, since the lease keeper logs the trouble."""
+        if held := [(job.id, job.token) for job in self._overdue()]:
+            with suppress(EchoMQError):
+                conn.submit(extend_many(self._queue, held, lease_ms=self._lease_ms)).add_done_callback(ignore_outcome)
+
+    def _overdue(self) -> list[Claimed]:
+        """Return the jobs with less than a third of their lease left. The lease keeper renews at a half."""
+        soon = monotonic() + self._lease_ms / 3_000
+        return [
             active.job
             for active in self._active
             if active.lease_ends < soon and not active.lost and type(active.outcome) is not Lapsed
         ]
-        return self._build(held=held) if held else self._default_call
 
     def answered(self, swept: Recovery, sent_at: float, now: float) -> float:
         """Report a sweep's result, and return the deadline for the next sweep."""

@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
 -- extend many: set a new lease deadline for each job that is still active under its token (protocol §5).
--- Workers use renew_leases.lua instead.
+-- Workers use renew_leases.lua instead, and this only for overdue renewals while they stop.
 -- KEYS[1] -> active
 -- ARGV[1] -> base   ARGV[2] -> lease ms   then id, token per job
 -- returns the ids that were not extended: stale, not active or gone; ERR lease, ERR arity

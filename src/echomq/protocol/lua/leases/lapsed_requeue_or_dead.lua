@@ -7,9 +7,9 @@
 -- ARGV[1] -> base     ARGV[2] -> max_stalled   ARGV[3] -> limit   ARGV[4] -> the name of a worker, optional
 -- Optional, from consumers (§12.5):
 -- ARGV[5] -> maximum stalls while running alone, or 0 to ignore the marks of mark_lapse_cause.lua
--- ARGV[6] -> grace period ms   ARGV[7] -> lease ms   then id, token per job that the caller still holds
+-- ARGV[6] -> grace period ms   ARGV[7] -> lease ms   then id, token per job of the caller whose lease is to be renewed
 -- returns {recovered ids, dead ids, 1 if the worker is not registered or else 0, {id, reason, ...} of the dead jobs
---   that were cancelled, the number of leases extended if ARGV[5] is given};
+--   that were cancelled, the number of grace periods granted if ARGV[5] is given};
 --   ERR if max or limit is not a positive integer
 -- @include job_place
 -- @include make_pending
@@ -24,26 +24,29 @@ if not limit or limit < 1 then return redis.error_reply('ERR sweep limit must be
 check_types('pending', 'dead')
 local recovered, dead, cancelled, claimable = {}, {}, {}, 0
 local max_alone, reprieve, lease = tonumber(ARGV[5] or 0), tonumber(ARGV[6] or 0), tonumber(ARGV[7] or 0)
-local held, reprieved = {}, 0
-for i = 8, #ARGV, 2 do held[ARGV[i]] = ARGV[i + 1] end
+local reprieved = 0
 
-local function extend(id, ms)
-  local deadline = string.format('%.0f', math.min(now + ms, MAX_INTEGER))
-  redis.call('ZADD', base .. 'active', 'XX', deadline, id)
-  reprieved = reprieved + 1
-  return deadline
+local function deadline_in(ms) return string.format('%.0f', math.min(now + ms, MAX_INTEGER)) end
+
+-- Renew the caller's own leases even if they have not expired yet. Once they have, another worker may sweep first.
+for i = 8, #ARGV, 2 do
+  local id, token = ARGV[i], ARGV[i + 1]
+  local row = read_row(id, 'attempts')
+  if row and row[1] == token then redis.call('ZADD', base .. 'active', 'XX', 'GT', deadline_in(lease), id) end
 end
 
 each_lapsed_lease(limit, function(id, group, stalled, cancel_reason)
   local token, run, reprieved_until, alone = unpack(read_row(id, 'attempts', 'run', 'reprieve', 'stalled_alone'))
-  if held[id] == token then return extend(id, lease) end
   local marked_token, mark = string.match(run or '', '^(%d+) (%a+)$')
   if max_alone == 0 or marked_token ~= token then mark = nil end
   -- Before counting a stall, extend the expired lease once by a grace period, so that its worker can still renew it
   -- after an outage. The job gets another grace period only if the lease has been renewed since the last one.
   if reprieve > 0 and mark ~= 'crashed'
     and tonumber(reprieved_until or nil) ~= tonumber(redis.call('ZSCORE', base .. 'active', id)) then
-    return redis.call('HSET', row_of(id), 'reprieve', extend(id, reprieve))
+    local deadline = deadline_in(reprieve)
+    redis.call('ZADD', base .. 'active', 'XX', deadline, id)
+    reprieved = reprieved + 1
+    return redis.call('HSET', row_of(id), 'reprieve', deadline)
   end
   local counts, was_alone = mark ~= 'stopping', mark == 'alone' or mark == 'crashed'
   local lapses = (tonumber(stalled or nil) or 0) + 1
