@@ -1,4 +1,4 @@
-"""Finds the exceptions in an exception group.
+"""Finds the exceptions in an exception group, and those that have led to an exception.
 
 For how a group decides a job's outcome, see app/jobs/deciding_error.py. Both files check `type(error)` instead of using
 isinstance(), because an exception can override `__class__`.
@@ -6,10 +6,13 @@ isinstance(), because an exception can override `__class__`.
 
 from __future__ import annotations
 
+from contextlib import suppress
+from itertools import islice
 from typing import Final, cast
 
 _TASK_GROUP_MESSAGES: Final = ("unhandled errors in a TaskGroup", "Exceptions from Trio nursery", "")
 """The messages that asyncio, anyio, Trio and `except*` give their groups. They affect texts, but never an outcome."""
+_MAX_ERRORS: Final = 100
 
 
 class ControlFlow(BaseException):
@@ -41,3 +44,13 @@ def errors_to_name(error: BaseException) -> list[BaseException]:
     """Return a task group's real errors, or all its exceptions if none is real. For anything else, return `[error]`."""
     leaves = leaves_of(error, only_task_groups=True)
     return list(filter(is_real_error, leaves)) or leaves
+
+
+def with_causes(error: BaseException) -> list[BaseException]:
+    """Return the error, followed by its causes and the members of any exception groups."""
+    errors = [error]
+    with suppress(BaseException):  # inspecting a user's exception may raise anything
+        for found in islice(errors, _MAX_ERRORS):
+            related = (*getattr(found, "exceptions", ()), found.__cause__ or found.__context__)
+            errors += (other for other in related if isinstance(other, BaseException))
+    return errors[:_MAX_ERRORS]

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, Final
 
 from echomq.app.execution.dependency_injection import Created, LoopManager, Needs, Values, resolve, resolve_in_thread
+from echomq.app.execution.django_shared_thread import close_broken_connections
 from echomq.app.execution.returned_coroutines import await_for_thread
 from echomq.app.execution.side_threads import SideThreads, await_on_loop
 from echomq.app.jobs.job_context import JobContext, afinish_steps, check_return
@@ -163,6 +164,9 @@ class MiddlewareRunner:
                     self._hook_in_thread(hook, result if error is None else error)
                 except BaseException as other:  # noqa: BLE001  (whatever a hook raises, the verdict stays)
                     self._log_hook_error(hook, other)
+                    close_broken_connections(other, self._loop)
+        if error is not None:
+            close_broken_connections(error, self._loop)
         return raised
 
     def _awaited(self, value: object, token: RunToken | None) -> object:

@@ -13,7 +13,6 @@ import weakref
 from collections import deque
 from contextlib import suppress
 from contextvars import ContextVar
-from itertools import islice
 from types import CoroutineType
 from typing import Any, Final, TypeAlias
 
@@ -22,7 +21,7 @@ from echomq.app.jobs.resuming.transactions import Transaction, end_transactions
 from echomq.app.jobs.retry_snooze_discard import Discard, Suspended
 from echomq.app.payload.memo_values import Signal, words
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.exception_groups import leaves_of
+from echomq.identity.exception_groups import leaves_of, with_causes
 from echomq.identity.once import Once
 from echomq.protocol.verbs import memo
 from echomq.protocol.verbs.run_notes import FailedStep
@@ -33,7 +32,6 @@ _log: Final = logging.getLogger("echomq.worker")
 
 _POLL_S: Final = 0.01
 """How often a failing run checks whether its steps have finished."""
-_MAX_ERRORS: Final = 100
 
 _has_failed: Final[ContextVar[object]] = ContextVar("echomq_has_failed", default=None)
 """A marker that is set when a job's function raises, to detect tasks that outlive the function.
@@ -272,7 +270,7 @@ class MemoState:
 
     def failed_step(self, error: BaseException) -> FailedStep | None:
         """Return the step that raised the run's error or one of its causes, or else a step that is still running."""
-        for cause in _with_causes(error):
+        for cause in with_causes(error):
             for key in reversed(_trace_keys(cause)):
                 if (entry := self._step_by_trace.get(key)) is not None and entry not in self.entries:
                     return self.raised[entry]
@@ -301,13 +299,3 @@ def _trace_keys(error: BaseException) -> list[_TraceKey]:
         keys.append((id(trace), trace.tb_lineno, trace.tb_lasti))
         trace = trace.tb_next
     return keys
-
-
-def _with_causes(error: BaseException) -> list[BaseException]:
-    """Return the error, followed by its causes and the members of any exception groups."""
-    errors = [error]
-    with suppress(BaseException):  # inspecting a user's exception may raise anything
-        for found in islice(errors, _MAX_ERRORS):
-            related = (*getattr(found, "exceptions", ()), found.__cause__ or found.__context__)
-            errors += (other for other in related if isinstance(other, BaseException))
-    return errors[:_MAX_ERRORS]

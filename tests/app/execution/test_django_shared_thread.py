@@ -1,0 +1,113 @@
+"""The async queries of plain jobs share one connection, which is replaced once it has broken, and only then."""
+
+import json
+
+import pytest
+
+from support.subprocesses import forked_python
+
+START = """
+import asyncio, functools, json, os, threading
+import django, psycopg
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.db import OperationalError, connection
+from echomq import Depends, EchoMQ, Middleware, Worker, current_job
+
+database = json.loads(os.environ["DATABASE"])
+settings.configure(DATABASES={"default": database})
+django.setup()
+mq = EchoMQ(default_queue=os.environ["QUEUE"], max_attempts=1)
+
+@sync_to_async
+def query(sql="select 1"):
+    with connection.cursor() as cursor:
+        cursor.execute(sql)
+        with open("backends", "a") as file:
+            print(connection.connection.info.backend_pid, file=file)
+
+def drop_connections():
+    with psycopg.connect(host=database["HOST"], user=database["USER"], dbname="postgres") as other:
+        others = "select pg_terminate_backend(pid, 30000) from pg_stat_activity where datname = %s"
+        other.execute(others, [database["NAME"]])
+
+def run(*steps):
+    worker = Worker(mq, concurrency=1)
+    serving = threading.Thread(target=worker.run, daemon=True)
+    serving.start()
+    for step in steps:
+        if step is drop_connections:
+            step()
+        else:
+            job = step.enqueue()
+            try:
+                job.get(40)
+            except Exception:
+                assert job.state() == "dead"
+    worker.stop()
+    serving.join()
+"""
+
+JOBS = {
+    "asyncio.run": "@mq.job\ndef work(): asyncio.run(query())",
+    "process": "@mq.job(process=True)\ndef work(): asyncio.run(query())",
+    "returned coroutine": "@mq.job\ndef work(): return query()",
+    "dependency": "async def ask(): await query()\n@mq.job\ndef work(_=Depends(ask)): ...",
+    "after hook": """
+@mq.middleware
+class Audit(Middleware):
+    async def after(self, job, result): await query()
+@mq.job
+def work(): ...
+""",
+    "wrapped error in a task group": """
+async def both():
+    async with asyncio.TaskGroup() as group:
+        group.create_task(query())
+@mq.job
+def work():
+    try:
+        asyncio.run(both())
+    except Exception:
+        raise LookupError from None
+""",
+    "batch": "@mq.batch(size=1, queue=os.environ['QUEUE'])\ndef many(items): asyncio.run(query())\nwork = many.s(0)",
+}
+
+
+@pytest.fixture
+def backends(server, queue, tmp_path, postgres):
+    """Runs a program, and returns the database process that answered each query that succeeded."""
+
+    def backends(program, steps, **database):
+        (tmp_path / "tasks.py").write_text(f"{START}{program}\nif __name__ == '__main__':\n    run({steps})")
+        environment = {"ECHOMQ_URL": server.url, "QUEUE": queue, "DATABASE": json.dumps(postgres.django | database)}
+        done = forked_python("tasks.py", folder=tmp_path, **environment)
+        assert done.returncode == 0, done.stderr
+        return (tmp_path / "backends").read_text().split()
+
+    return backends
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("job", JOBS)
+def test_dropped_connection_fails_one_job_and_is_replaced(backends, job):
+    old, also_old, new, also_new = backends(JOBS[job], "work, work, drop_connections, work, work, work")
+    assert old == also_old != new == also_new
+
+
+@pytest.mark.slow
+def test_dropped_connection_returns_to_its_pool(backends):
+    pool = {"pool": {"min_size": 1, "max_size": 1}}
+    old, new = backends(JOBS["asyncio.run"], "work, drop_connections, work, work", OPTIONS=pool)
+    assert old != new
+
+
+@pytest.mark.slow
+def test_working_connection_stays_open_after_an_operational_error(backends):
+    cancelled = """
+@mq.job
+def cancelled(): asyncio.run(query("select pg_cancel_backend(pg_backend_pid()), pg_sleep(30)"))
+"""
+    before, after = backends(JOBS["asyncio.run"] + cancelled, "work, cancelled, work")
+    assert before == after
