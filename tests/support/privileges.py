@@ -17,6 +17,9 @@ from functools import cache
 UNSHARE_PIDS = ["unshare", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
 """The start of a command line that runs a program as PID 1 of a new namespace."""
 
+UNSHARE_MOUNTS = ["unshare", "--map-root-user", "--mount"]
+"""The start of a command line that runs a program which may mount a file system that only it sees."""
+
 _SO_ATTACH_FILTER = 26
 _DROP_ALL = ctypes.create_string_buffer(struct.pack("HBBI", 0x06, 0, 0, 0))
 """A socket filter with the one instruction `return 0`."""
@@ -38,14 +41,21 @@ def _may_filter_tcp() -> bool:
     return True
 
 
-def _may_unshare_pids() -> bool:
-    return bool(shutil.which("unshare")) and not subprocess.run([*UNSHARE_PIDS, "true"], capture_output=True).returncode
+def _succeeds(*command: str) -> bool:
+    return bool(shutil.which(command[0])) and not subprocess.run(command, capture_output=True).returncode
 
 
 _PRIVILEGES = {
     "root": (lambda: os.geteuid() == 0, "needs root, to give a folder to another user"),
     "socket filters": (_may_filter_tcp, "needs Linux, and on a recent kernel CAP_NET_ADMIN, to filter a TCP socket"),
-    "PID namespaces": (_may_unshare_pids, "needs Linux, unshare, and the permission to create a PID namespace"),
+    "PID namespaces": (
+        lambda: _succeeds(*UNSHARE_PIDS, "true"),
+        "needs Linux, unshare, and the permission to create a PID namespace",
+    ),
+    "mount namespaces": (
+        lambda: _succeeds(*UNSHARE_MOUNTS, "mount", "-t", "tmpfs", "none", "/tmp"),
+        "needs Linux, unshare, and the permission to mount a tmpfs in a namespace",
+    ),
 }
 
 

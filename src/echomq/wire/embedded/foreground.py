@@ -68,7 +68,7 @@ def serve(
         raise EmbeddedServerError(
             f"embedded server: {folder.home} already has a running server (supervisor pid {pid or 'unknown'}, socket "
             f"{folder.socket}); use that one, or stop it first (it exits by itself soon after its last client "
-            "disconnects)"
+            "disconnects, unless its disk is full)"
         )
     try:
         binary = find_binary()

@@ -8,6 +8,7 @@ Invariants:
 * `start.lock` is held from before the supervisor exists (its starter passes the lock on) until it exits.
 * The server inherits `server.lock` and holds it even without a supervisor, so two servers never write to one folder.
 * An idle server is stopped only while `users.lock` is held exclusively, so no user arrives during shutdown.
+* An idle server is not stopped while it has confirmed writes that don't fit on its disk.
 * The user's data is never deleted.
 """
 
@@ -48,6 +49,9 @@ _OLD_SERVER_KILL_S = 10.0
 _OLD_SERVER_GIVE_UP_S = 20.0
 _STOP_S = 60.0
 _BIND_S = 10.0
+_INFO_S = 5.0
+_SPARE_BYTES = 1_000_000
+"""How much more room than its unwritten bytes the server must have, to allow for the file system's overhead."""
 _PR_SET_PDEATHSIG = 1
 _NOISE = (
     "Memory overcommit",
@@ -212,6 +216,18 @@ def _size(path: str) -> int:
         return 0
 
 
+def _unwritten_bytes(socket_path: str) -> int:
+    """Ask the server how much it has yet to write to its append-only file. Raises `OSError` or `ValueError`."""
+    import socket  # imported lazily, so that the supervisor starts faster
+
+    with socket.socket(socket.AF_UNIX) as server:
+        server.settimeout(_INFO_S)
+        server.connect(socket_path)
+        server.sendall(b"INFO persistence\r\n")
+        _, _, rest = server.recv(65_536).partition(b"aof_buffer_length:")
+    return int(rest.partition(b"\r\n")[0])
+
+
 class ServerSupervisor:
     """Starts, watches and stops one server.
 
@@ -247,6 +263,7 @@ class ServerSupervisor:
         self._bound = False
         self._started = time.monotonic()
         self._free_since: float | None = None
+        self._has_logged_full_disk = False
 
     def run(self) -> Failure | None:
         """Run the server until it exits. Return why it failed, if it did. Main thread only."""
@@ -425,11 +442,27 @@ class ServerSupervisor:
         now = time.monotonic()
         if self._free_since is None:
             self._free_since = now
-        if now - self._free_since >= idle_s:
+        if now - self._free_since >= idle_s and not self._waits_for_disk_space():
             # Keep holding the users' lock, so that no new user arrives during the shutdown.
             self._stop(f"no client has used the server for {idle_s:g} s")
         else:
             fcntl.flock(self._users_fd, fcntl.LOCK_UN)
+
+    def _waits_for_disk_space(self) -> bool:
+        """Return whether the server has confirmed writes that don't fit on its disk. A stop would lose them.
+
+        A failed write alone is no reason to wait: if the disk has room, a restart may be the only cure.
+        """
+        try:
+            unwritten = _unwritten_bytes(self._socket)
+            disk = os.statvfs(os.path.join(self._path(DATA), "appendonlydir"))
+        except (OSError, ValueError):  # the server doesn't answer, or the user has deleted its data
+            return False
+        is_waiting = unwritten > 0 and disk.f_bavail * disk.f_frsize < unwritten + _SPARE_BYTES
+        if is_waiting and not self._has_logged_full_disk:
+            self._log("the disk is full, so the idle server will keep running until it has room for its last writes")
+        self._has_logged_full_disk = is_waiting
+        return is_waiting
 
     def _reap(self) -> bool:
         if self._status is None:
