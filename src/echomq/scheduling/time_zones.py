@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import re
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
@@ -13,6 +14,8 @@ from echomq.identity.errors import InvalidInputError
 from echomq.scheduling.wall_clock import next_clock_change, offset_at
 
 _NO_ZONES: Final = frozenset({"localtime", "posixrules", "Factory"})
+_PASSING_ERRORS: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EIO})
+"""The errors that say nothing about a zone's name, unlike those for a folder or a name that is too long."""
 _COMPARED_YEARS: Final = (2025, 2065)
 _OFFSET: Final = re.compile(r"(?:UTC|GMT)? *([+-]) *([0-9]{1,2})(?::?([0-5][0-9]))?")
 _ABBREVIATIONS: Final = {
@@ -42,16 +45,26 @@ _ABBREVIATIONS: Final = {
 """The zones that common abbreviations most likely mean. Other abbreviations are looked up in the zone data."""
 
 
+class UnreadableZoneError(InvalidInputError):
+    """The process could not read a zone's data just now, as when it has no free file. A later call reads it again."""
+
+
 def zone(name: str) -> tzinfo:
     """Look up an IANA time zone. An unknown name raises `InvalidInputError` with suggestions."""
-    found = _zone(name)
-    if found is None:
-        raise InvalidInputError(_unknown_zone_message(name))
+    try:
+        if (found := _zone(name)) is None:
+            raise InvalidInputError(_unknown_zone_message(name))
+    except OSError as error:
+        raise UnreadableZoneError(f"could not read the time zone {name!r:.80}: {error.strerror}") from error
     return found
 
 
 def is_zone(name: str) -> bool:
-    return _zone(name) is not None
+    """Return whether the name is that of a zone which the process can read now."""
+    try:
+        return _zone(name) is not None
+    except OSError:
+        return False
 
 
 def zone_name(tz: object) -> str:
@@ -76,7 +89,7 @@ def zone_name(tz: object) -> str:
 
 def windows_zone(name: str) -> str | None:
     """Return the IANA name for a Windows zone name such as `Pacific Standard Time`, using the Unicode CLDR table."""
-    if _zone(name) is not None:
+    if is_zone(name):
         return None
     from tzlocal.windows_tz import win_tz
 
@@ -100,16 +113,19 @@ def offsets_between(tz: tzinfo, first: int, last: int) -> tuple[tuple[int, int],
 
 @lru_cache(maxsize=1_024)
 def _zone(name: str) -> tzinfo | None:
-    from zoneinfo import ZoneInfo
-
+    """Return the zone, or None if it doesn't exist. A passing trouble raises `OSError`, so that it isn't cached."""
     if name == "UTC":
         return UTC
+    from zoneinfo import ZoneInfo
+
     # No zone has a long name, and Python 3.15 takes many seconds to look for one with thousands of folders.
     if len(name) > 255 or name in _NO_ZONES or name.startswith(("posix/", "right/")):
         return None
     try:
         return ZoneInfo(name)
-    except (KeyError, ValueError, OSError, TypeError, RecursionError):  # zoneinfo imports folders as packages
+    except (KeyError, ValueError, OSError, TypeError, RecursionError) as error:  # zoneinfo imports folders as packages
+        if isinstance(error, OSError) and error.errno in _PASSING_ERRORS:
+            raise
         return None
 
 

@@ -13,6 +13,7 @@ from datetime import timedelta
 from inspect import signature
 from pathlib import Path
 
+import psutil
 import pytest
 
 from echomq import EchoMQ, InvalidInputError, Job, Supervisor, Worker, metrics
@@ -363,3 +364,42 @@ def test_a_worker_that_hangs_in_a_startup_hook_is_reported_and_not_killed(server
         wait_until(lambda: process.log.count("is still starting after") >= 2)
         (tmp_path / "go").touch()
         assert process.wait() == 0, process.log
+
+
+SHORT_OF_THREADS = """
+import threading
+start_thread = threading.Thread.start
+
+def start_unless_refused(thread):
+    if (here / thread.name).exists() and os.getpid() == supervisor:
+        raise RuntimeError("can't start new thread")
+    start_thread(thread)
+
+if __name__ == "__main__":
+    import logging
+    from echomq import Supervisor
+    logging.basicConfig(level="INFO")
+    supervisor, threading.Thread.start = os.getpid(), start_unless_refused
+    Supervisor("tasks:mq", processes=2).run()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("thread", ["echomq link", "echomq child"])
+def test_supervisor_that_cannot_start_a_thread_keeps_its_other_worker_and_tries_again(
+    app: EchoMQ, server: Server, queue: str, tmp_path: Path, thread: str
+) -> None:
+    with closing(Process(tmp_path, TASKS + SHORT_OF_THREADS, server, queue, command=("tasks.py",))) as process:
+        serving(process, app, queue, 2)
+        process.wait_for_log("worker 2 is process")
+        first, second = process.workers()
+        (tmp_path / thread).touch()
+        os.kill(first, signal.SIGKILL)
+        process.wait_for_log("could not be started: can't start new thread")
+        (tmp_path / thread).unlink()
+        wait_until(lambda: seen(app, queue) - {first, second}, what="another worker")
+        wait_until(lambda: len(process.workers()) == 3)
+        assert {child.pid for child in psutil.Process(process.process.pid).children()} == set(process.workers()[1:])
+        process.signal(signal.SIGTERM)
+        assert process.wait() == 0
+    assert "Traceback" not in process.log

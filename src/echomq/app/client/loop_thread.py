@@ -23,17 +23,22 @@ _JOIN_S: Final = 5.0
 
 
 class _Loop:
-    """The thread and its loop."""
+    """The thread and its loop. Raises `DisconnectedError` if the process can't start either."""
 
     def __init__(self) -> None:
-        self._ready = threading.Event()
+        self._ready = Future[None]()
         self._stopping: asyncio.Event
         self.loop: asyncio.AbstractEventLoop
         self._pid = os.getpid()
         # Use a daemon thread, so that it does not keep the program from exiting.
         self._thread = threading.Thread(target=self._main, name="echomq results", daemon=True)
-        self._thread.start()
-        self._ready.wait()
+        try:
+            self._thread.start()
+            self._ready.result()
+        except (OSError, RuntimeError, MemoryError) as error:
+            raise DisconnectedError(
+                f"could not start the thread and event loop that a blocking call needs: {error!r}", sent=False
+            ) from error
 
     @property
     def is_current_thread(self) -> bool:
@@ -41,16 +46,19 @@ class _Loop:
 
     def _main(self) -> None:
         try:
-            asyncio.run(self._serve())
-        except RuntimeError:
+            with asyncio.Runner() as runner:  # unlike `asyncio.run`, this leaves no coroutine behind if it has no loop
+                runner.run(self._serve())
+        except Exception as error:
+            if not self._ready.done():
+                self._ready.set_exception(error)
             # Python 3.12 starts a thread to shut down the loop's executor, which fails at interpreter exit.
-            if threading.main_thread().is_alive():
+            elif threading.main_thread().is_alive():
                 raise
 
     async def _serve(self) -> None:
         self.loop = asyncio.get_running_loop()
         self._stopping = asyncio.Event()
-        self._ready.set()
+        self._ready.set_result(None)
         await self._stopping.wait()
 
     def stop(self) -> None:
@@ -77,8 +85,8 @@ class LoopThread:
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run `work` and return its result. It is cancelled if the calling thread is interrupted.
 
-        Raises `DisconnectedError` if closed meanwhile, and `EchoMQError` if called on the loop itself, which would
-        deadlock.
+        Raises `DisconnectedError` if the loop can't start or is closed meanwhile, and `EchoMQError` if called on the
+        loop itself, which would deadlock.
         """
         notice_fork()
         if self.is_current_thread:
@@ -102,6 +110,9 @@ class LoopThread:
         except RuntimeError:
             work.close()
             raise _closed() from None
+        except DisconnectedError:
+            work.close()
+            raise
 
     @property
     def is_current_thread(self) -> bool:

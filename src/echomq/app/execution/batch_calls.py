@@ -71,7 +71,7 @@ class LocalCalls:
         if member.was_called:
             try:
                 member.run = _with_fresh_arguments(member.run, member.child_results)
-            except EnvelopeError as error:
+            except (EnvelopeError, MemoryError) as error:
                 log.warning(
                     "handing back job %s, because its arguments could not be decoded again: %s",
                     member.run.claimed.id,

@@ -198,7 +198,7 @@ def _args_and_meta(
     if envelope.codec is None:
         return envelope.args, envelope.kwargs, envelope.meta
     if job is not None and (codec := job.mq.codecs.get(envelope.codec)) is not None:
-        with suppress(EnvelopeError):
+        with suppress(EnvelopeError, MemoryError):
             call = decode_body(envelope, codec)
             return call.args, call.kwargs, envelope.meta
     return None, None, envelope.meta

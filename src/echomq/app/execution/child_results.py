@@ -13,6 +13,7 @@ import msgspec
 
 from echomq.app.errors import EnvelopeError, ResultError
 from echomq.app.execution.declining import Refusal, outcome_of
+from echomq.app.execution.retry_decision import outcome_of_shortage
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.placeholders import read_children, with_blanks, with_results
@@ -28,6 +29,7 @@ from echomq.runtime.outcomes import Bury, Later, Outcome
 log: Final = logging.getLogger("echomq.worker")
 
 _RETRY_MS: Final = 1_000
+_READ_ERRORS: Final = EnvelopeError, ResultError, WireError, MemoryError
 
 CallArguments: TypeAlias = tuple[tuple[object, ...], dict[str, object]]
 
@@ -61,7 +63,7 @@ class ChildResults:
         """Read the results on the running loop, then await `run(args, kwargs)`."""
         try:
             call = await self._job.mq.arun(self._arguments())
-        except (EnvelopeError, ResultError, WireError) as error:
+        except _READ_ERRORS as error:
             return await outcome_of(self._refusal(error))
         return await run(*call)
 
@@ -69,7 +71,7 @@ class ChildResults:
         """Read the results in the job's thread, then call `run(args, kwargs)`."""
         try:
             call = self._job.mq.run(self._arguments())
-        except (EnvelopeError, ResultError, WireError) as error:
+        except _READ_ERRORS as error:
             return self._refusal(error)
         return run(*call)
 
@@ -102,6 +104,8 @@ class ChildResults:
                 error,
             )
             return Later(_RETRY_MS, yield_time=True)
+        if isinstance(error, MemoryError):
+            return outcome_of_shortage(error, self._job, self._claimed, self._envelope)
         if isinstance(error, MismatchError):
             # A result of the wrong type is usually a bug, so the job doesn't wait for a worker that has yet to start.
             return self._decline(self._queue, self._claimed, self._job.name, str(error), may_wait=False)

@@ -13,6 +13,7 @@ from echomq.app.jobs.deciding_error import deciding_error, reported_error
 from echomq.app.jobs.decorator_options import BACKOFF_WITH_OWN_ATTEMPTS, attempts_allowed, default_backoff
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze, retry_in
+from echomq.app.jobs.retry_snooze_discard import Retry as RetryRequest
 from echomq.app.payload.encoding import Envelope
 from echomq.protocol.backoff import Exponential, Fixed, Jitter, delay_ms
 from echomq.protocol.errors import DISCARDED, JobCancelledError, as_cancellation
@@ -51,6 +52,18 @@ def outcome_of_error(error: BaseException, job: JobFunction[..., Any], claimed: 
     return Retry(
         text, delay_ms=wait_ms, max_attempts=max_attempts, error_class=class_path(cause), internal_short_error=short
     )
+
+
+def outcome_of_shortage(
+    error: MemoryError, job: JobFunction[..., Any], claimed: Claimed, envelope: Envelope
+) -> Outcome:
+    """Fail one attempt of a job that the worker had no memory to decode.
+
+    The job has not run, so `retry_on` and `discard_on` don't apply, as for an explicit `Retry`.
+    """
+    request = RetryRequest()
+    request.__cause__ = error
+    return outcome_of_error(request, job, claimed, envelope)
 
 
 def _requested_outcome(error: BaseException) -> Outcome | None:

@@ -7,34 +7,44 @@ or if the lifespan is lost.
 
 from __future__ import annotations
 
+import logging
 import shlex
 from time import monotonic
 from typing import Final
 
 from echomq.app.app import App
 from echomq.app.did_you_mean import nearest
+from echomq.app.errors import EnvelopeError
 from echomq.app.execution.declining import Refusal
 from echomq.app.execution.host import Host
 from echomq.app.execution.job_log import LogEntry
 from echomq.app.execution.job_run import Run
+from echomq.app.execution.retry_decision import outcome_of_shortage
 from echomq.app.execution.unknown_jobs import where_to_list_modules
 from echomq.app.jobs.lane_pauses import lane_pauses
-from echomq.app.payload.encoding import Envelope
+from echomq.app.payload.encoding import VERSION, Envelope, name_in
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import cut
 from echomq.identity.times import utc_text
 from echomq.protocol.replies import Claimed
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken
+from echomq.runtime.consumer.handler_runner import PUT_OFF_MS
 from echomq.runtime.consumer.lane_order import is_ordered
 from echomq.runtime.consumer.stale_claims import not_begun
 from echomq.runtime.outcomes import RELEASED, Bury, Later, Mismatched, Outcome, OutsideHours
 from echomq.scheduling.hours_opening import opening_ms
 from echomq.scheduling.hours_text import hours_words, parts_of
+from echomq.scheduling.time_zones import UnreadableZoneError
 from echomq.scheduling.zone_data import warn_once_if_outdated
+
+log: Final = logging.getLogger("echomq.worker")
 
 SET_ASIDE: Final = Later(86_400_000)
 """The outcome for a job that belongs to another app in the same test. The job is made due again when the drain ends."""
+
+_NAME_WITHIN: Final = 4_096
+"""How many bytes of a payload are searched for its job's name, if there is no memory to decode it all."""
 
 
 class StartRules:
@@ -98,12 +108,27 @@ class StartRules:
         now_ms = self._host.hours_ms(run.queue) + ahead_ms
         try:
             opens_ms = opening_ms(hours, now_ms)
+        except UnreadableZoneError as error:
+            log.warning("postponing job %s (%s) for %d ms: %s", run.claimed.id, run.job.name, PUT_OFF_MS, error)
+            return Later(PUT_OFF_MS, yield_time=True)
         except InvalidInputError as error:
             return self.decline(run.queue, run.claimed, run.job.name, f"this worker cannot read its hours: {error}")
         warn_once_if_outdated(parts_of(hours)[2])
         if opens_ms == now_ms:
             return None
         return OutsideHours(opens_ms - now_ms, hours=cut(hours_words(hours)), at_ms=opens_ms - ahead_ms)
+
+    def refuse_undecoded(
+        self, claimed: Claimed, error: EnvelopeError | MemoryError, envelope: Envelope | None = None
+    ) -> Outcome:
+        """Make a job dead if its payload is malformed, or fail one attempt if there was no memory to decode it."""
+        if isinstance(error, EnvelopeError):
+            return Bury(str(error))
+        if envelope is None:
+            envelope = Envelope(VERSION, name_in(claimed.payload[:_NAME_WITHIN], len(claimed.payload)) or "")
+        if (job := self._mq.names.get(envelope.job)) is None:
+            raise error  # the consumer then fails the attempt by its own defaults
+        return outcome_of_shortage(error, job, claimed, envelope)
 
     def refuse_unknown(self, queue: str, claimed: Claimed, envelope: Envelope) -> Refusal:
         """Refuse a job whose name the app does not know."""

@@ -87,6 +87,8 @@ def read_union(members: list[Member], plain: object) -> object:
         try:
             if not member.is_ruled_out(given):
                 found[member] = member.read(data, given)
+        except MemoryError:
+            raise
         except Exception as error:  # noqa: BLE001  (a model's own checks may raise anything)
             errors[member] = error
     if not found:

@@ -79,6 +79,8 @@ def decoded(codec: Codec, body: str) -> bytes:
     """Decode an envelope's body. Raises `EnvelopeError` if the codec fails."""
     try:
         data: object = codec.decode(a2b_base64(body, strict_mode=True))
+    except MemoryError:
+        raise
     except Exception as error:
         raise EnvelopeError(f"the codec {codec.name!r} cannot decode the body: {full_reason(error)}") from error
     if not isinstance(data, bytes):

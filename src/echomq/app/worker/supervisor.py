@@ -213,13 +213,22 @@ class Supervisor:
             self._restart_later(place, f"could not be started: {error}")
             return
         child = place.child = _Child(process, ProcessLink(end))
+        reader = threading.Thread(target=self._read_messages, args=(child,), name="echomq link", daemon=True)
+        waiter = threading.Thread(
+            target=self._wait_for_exit, args=(place, child, reader), name="echomq child", daemon=True
+        )
+        try:
+            reader.start()
+            waiter.start()
+        except RuntimeError as error:  # the system had room for the process, but not for these threads
+            process.kill()
+            process.wait()
+            child.link.close()
+            place.child = None
+            self._restart_later(place, f"could not be started: {error}")
+            return
         place.due_at = child.began + _SLOW_START_S
         log.info("worker %d is process %d", place.number, process.pid)
-        reader = threading.Thread(target=self._read_messages, args=(child,), name="echomq link", daemon=True)
-        reader.start()
-        threading.Thread(
-            target=self._wait_for_exit, args=(place, child, reader), name="echomq child", daemon=True
-        ).start()
 
     def _read_messages(self, child: _Child) -> None:
         with suppress(LinkClosedError):
