@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import re
+import signal
 import sqlite3
 import sys
 import threading
@@ -17,8 +18,11 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from echomq import Worker, mint
+from echomq.errors import StartupError
 from support.manual import DOCS, files_of
-from support.subprocesses import python
+from support.requirements import require_linux
+from support.servers import wait_until
+from support.subprocesses import Process, python
 
 
 @pytest.fixture
@@ -283,3 +287,65 @@ def test_reminder_follows_its_appointment_and_can_be_cancelled_and_set_again(rec
         mq.find("booking-17").cancel()
         set_in(0.1)
         assert (count_after(0), count_after(9)) == (1, 0)
+
+
+@pytest.fixture
+def exports(recipe, server, monkeypatch):
+    """The recipe of a worker that takes itself out, with an async twin of its job. A failed job is dead at once."""
+    require_linux("/dev/full")
+    monkeypatch.setenv("ECHOMQ_URL", server.url)
+    exports = recipe("failing-worker")
+
+    @exports.mq.job
+    async def aexport(path: str):
+        exports.export(path)
+
+    exports.kinds = {"plain": exports.export.options(max_attempts=1), "async": aexport.options(max_attempts=1)}
+    return exports
+
+
+@pytest.mark.parametrize("kind", ["plain", "async"])
+def test_failing_worker_stops_after_ten_errors_of_its_machine(exports, kind):
+    for _ in range(50):
+        exports.kinds[kind].enqueue("/dev/full")
+    for _ in range(2):  # a second worker in the process counts afresh
+        dead_before = exports.mq.queue("default").info().dead
+        with pytest.raises(StartupError, match="this machine has failed ten jobs in a row"):
+            Worker(exports.mq, concurrency=1).run()
+        assert 10 <= exports.mq.queue("default").info().dead - dead_before < 20
+
+
+@pytest.mark.parametrize("kind", ["plain", "async"])
+def test_failing_worker_counts_neither_other_errors_nor_those_before_a_success(exports, kind):
+    for path in [*["/dev/full"] * 9, "orders.csv", *["/dev/full"] * 9, *["missing/orders.csv"] * 10]:
+        exports.kinds[kind].enqueue(path)
+    Worker(exports.mq, concurrency=1, burst=True).run()
+    assert exports.mq.queue("default").info().dead == 28
+
+
+CHECKS_ITS_DISK = """
+@mq.on_startup
+def check_disk() -> None:
+    if Path("is full").exists():
+        raise RuntimeError("the disk is full")
+
+@mq.job(name="apart", process=True, max_attempts=1)
+def apart() -> None:
+    if not Path("has room").exists():
+        Path("is full").touch()
+        export("/dev/full")
+"""
+
+
+@pytest.mark.slow
+def test_failing_job_process_takes_no_more_jobs_while_a_startup_hook_raises(exports, server, tmp_path):
+    program, info = (tmp_path / "exports.py").read_text() + CHECKS_ITS_DISK, exports.mq.queue("default").info
+    jobs = [exports.mq.remote("apart").enqueue() for _ in range(30)]
+    with closing(Process(tmp_path, program, server, "default", "--pool", "1")) as worker:
+        worker.wait_for_log("a job process cannot begin")
+        (tmp_path / "has room").touch()
+        (tmp_path / "is full").unlink()
+        wait_until(lambda: all(job.state() in ("completed", "dead") for job in jobs))
+        assert 10 <= info().dead < 20
+        worker.signal(signal.SIGTERM)
+        assert worker.wait() == 0
