@@ -144,6 +144,7 @@ def ways_to_schedule():
         ("coalesce", "catch_up", CatchUp.all(10)),
         ("next_run_time", "start", LATER),
         ("next_run_time", "paused", True),
+        ("replace_existing", "paused", False),
         ("start_date", "start", LATER),
         ("end_date", "end", LATER),
         ("id", "name", "poll"),
@@ -155,6 +156,18 @@ def test_apschedulers_keyword_is_refused_with_an_option_that_every_schedule_acce
         with pytest.raises((TypeError, InvalidInputError), match=f"{keyword}.* {option}="):
             schedule(**{keyword: "poll"})
         assert schedule(**{option: value}).text
+
+
+def test_advice_for_next_run_time_runs_the_job_at_every_startup(mq):
+    ran = []
+    refresh = mq.job(name="refresh")(lambda: ran.append(1))
+    with pytest.raises(TypeError, match=r"to run at once, call run_now\(\)"):
+        refresh.every(hours=6, name="often", next_run_time=LATER)
+    for startups in (1, 2, 3):
+        refresh.every(hours=6, name="often", first_in=6 * 3_600).register()
+        mq.schedule("often").run_now()
+        burst(mq)
+        assert len(ran) == startups
 
 
 def test_schedule_at_run_time_says_where_arguments_and_send_options_go():
