@@ -10,7 +10,7 @@ import pytest
 import sqlalchemy as sa
 from sqlalchemy.orm import Session
 
-from echomq import EchoMQ, chain, previous
+from echomq import EchoMQ, InvalidInputError, chain, flow, previous
 from echomq.errors import ServerFullError
 from echomq.identity.minter import Minter
 from echomq.integrations import outbox_relay
@@ -187,3 +187,49 @@ def test_in_eager_mode_a_commit_runs_an_ordered_flow_and_no_older_row(ledger: Le
     with ledger.web.eager():
         (job,) = ledger.commit(chain(double.s(3), double.s(previous())))
         assert (job.get(), ledger.rows()) == (12, 1)
+
+
+@pytest.fixture
+def guarded(start_server, tmp_path) -> Iterator[tuple[Ledger, Any, dict[str, Any]]]:
+    """A ledger whose sender has a user of its own, a client that can change that user, and the sender's login."""
+    server, login = start_server(), {"password": ("web", "secret")}
+    engine = sa.create_engine(f"sqlite:///{tmp_path}/db")
+    with server.client() as admin, EchoMQ(server.url) as mq:
+        admin.execute("ACL", "SETUSER", "web", "on", ">secret", "~*", "&*", "+@all")
+        with EchoMQ(server.url, password=lambda: login["password"]) as web:
+            yield Ledger(web, mq, engine), admin, login
+    engine.dispose()
+
+
+@pytest.mark.parametrize("as_flow", [False, True])
+def test_reconnect_that_fails_on_a_setting_is_an_outage(guarded, caplog, as_flow) -> None:
+    ledger, admin, login = guarded
+    ledger.commit(0)
+    login["password"] = None
+    admin.execute("CLIENT", "KILL", "USER", "web")
+    ledger.commit(chain(ledger.book.s(1), ledger.mail.s()) if as_flow else 1)
+    with pytest.raises(InvalidInputError, match="the password function must return"):
+        ledger.outbox.flush()
+    assert "you delete it" not in caplog.text
+    login["password"] = "web", "secret"
+    ledger.commit(2)
+    assert (ledger.drained(), ledger.rows()) == ([0, 1, 2], 0)
+
+
+@pytest.mark.parametrize(("denied", "granted"), [("-@write", "+@all"), ("resetkeys", "~*")])
+def test_commit_first_sends_the_refused_rows_of_its_own_lanes_only(guarded, denied, granted) -> None:
+    ledger, admin, _ = guarded
+    ledger.commit(0)
+    admin.execute("ACL", "SETUSER", "web", denied)
+    _, of_another_lane = ledger.commit(1, ledger.web.remote("mail", queue="mail", lane="18", lane_ordered=True).s())
+    admin.execute("ACL", "SETUSER", "web", granted)
+    ledger.commit(2)
+    assert (ledger.drained(), of_another_lane.state()) == ([0, 1, 2], "absent")
+
+
+def test_row_that_is_always_refused_does_not_block_its_lane(guarded) -> None:
+    ledger, admin, _ = guarded
+    admin.execute("ACL", "SETUSER", "web", "resetkeys", "~emq:{[^x]*", "~emq:[^{]*", "~{emq}:*")
+    for call in (0, flow(ledger.mail.options(queue="x").s(), [ledger.book.s(-1)]), 1, 2):
+        ledger.commit(call)
+    assert (ledger.drained(), ledger.rows()) == ([0, 1, 2], 1)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 import ssl
+from types import SimpleNamespace
 
 import pytest
 
 from echomq.wire import tls_contexts
 from echomq.wire.tls_contexts import context_for
-from echomq.wire.url import TLS
+from echomq.wire.url import TLS, SettingError
 from support.subprocesses import python
 
 
@@ -56,6 +57,21 @@ def test_context_is_replaced_when_its_time_is_up(monkeypatch):
 def test_context_is_not_shared_if_the_url_names_an_authority(tmp_path):
     tls = TLS(ca_path=str(tmp_path))
     assert context_for(tls) is not context_for(tls)
+
+
+def test_each_renewal_of_a_file_counts_as_an_outage_for_its_own_ten_seconds(tmp_path, monkeypatch):
+    now, folder = [1.0], tmp_path / "own"
+    monkeypatch.setattr(tls_contexts, "time", SimpleNamespace(monotonic=lambda: now[0]))
+    tls = TLS(ca_path=str(folder))
+    for _ in range(2):
+        folder.mkdir()
+        context_for(tls)
+        folder.rmdir()
+        with pytest.raises(tls_contexts.RenewalError):
+            context_for(tls)
+        now[0] += 11
+        with pytest.raises(SettingError, match="is not a folder"):
+            context_for(tls)
 
 
 @pytest.mark.slow

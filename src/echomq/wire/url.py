@@ -85,6 +85,13 @@ _BOOLEANS: Final = {
 }
 
 
+class SettingError(InvalidInputError):
+    """A connect has failed on a setting that is read each time: a certificate file, or the password function's result.
+
+    The calls that were waiting for the connection get this error, although nothing is wrong with them.
+    """
+
+
 @dataclass(frozen=True, slots=True)
 class TLS:
     """TLS options: how to verify the server, and which client certificate to present."""
@@ -102,7 +109,7 @@ class TLS:
     """Whether certificates must follow RFC 5280 strictly. None uses Python's default, which is strict from 3.13."""
 
     def context(self) -> ssl.SSLContext:
-        """Build the SSL context. Raises `InvalidInputError` if a file cannot be used."""
+        """Build the SSL context. Raises `SettingError` if a file cannot be used."""
         context = self._context_with_cas()
         if self.strict:
             context.verify_flags |= ssl.VERIFY_X509_STRICT
@@ -117,7 +124,7 @@ class TLS:
                 context.load_cert_chain(self.certfile, self.keyfile, self._key_password)
             except OSError as error:
                 hint = " (is ssl_password right?)" if self.password and isinstance(error, ssl.SSLError) else ""
-                raise InvalidInputError(
+                raise SettingError(
                     f"ssl_certfile={self.certfile!r} with ssl_keyfile={self.keyfile!r} could not be loaded: "
                     f"{error}{hint}"
                 ) from error
@@ -125,12 +132,12 @@ class TLS:
 
     def _context_with_cas(self) -> ssl.SSLContext:
         if self.ca_path is not None and not Path(self.ca_path).is_dir():
-            raise InvalidInputError(f"ssl_ca_path={self.ca_path!r} is not a folder; for one file, use ssl_ca_certs")
+            raise SettingError(f"ssl_ca_path={self.ca_path!r} is not a folder; for one file, use ssl_ca_certs")
         try:
             return ssl.create_default_context(cafile=self.ca_certs, capath=self.ca_path, cadata=self.ca_data)
         except OSError as error:
             given = (self.ca_certs and f"ssl_ca_certs={self.ca_certs!r}", self.ca_data and "ssl_ca_data")
-            raise InvalidInputError(f"{' or '.join(filter(None, given))} cannot be read: {error}") from error
+            raise SettingError(f"{' or '.join(filter(None, given))} cannot be read: {error}") from error
 
     def _key_password(self) -> str:
         """Return the password for an encrypted key. Without this callback, OpenSSL would prompt on the terminal."""
