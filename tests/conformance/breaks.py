@@ -211,8 +211,8 @@ BREAKS = [
     Break(
         "a waiting parent keeps its lane",
         (),
-        r", base \.\. 'flow:parents'\) == 0",
-        ") == 0",
+        r", base \.\. 'flow:parents', base \.\. 'missing'\) == 0",
+        ", base .. 'missing') == 0",
         {"parent_options"},
     ),
     Break("a flow's key is minded", ("flow_add",), r"if holder ~= 1 then", "if false then", {"flow_key"}),

@@ -58,5 +58,5 @@ def test_lane_cleanup_keeps_lanes_with_jobs_when_the_queue_migrates_mid_scan(
             admission.admit(queue, conn.mint(), b"", delay_ms=600_000, group=conn.mint("LAN"), lane_text=str(number))
             for number in range(300)
         )
-        conn.run(moved_after("audit members", cluster, queue, audit_lanes.forget_unused(keys(queue))))
+        conn.run(moved_after("audit members", cluster, queue, audit_lanes.forget_unused(keys(queue), spared=set())))
         assert conn.execute("HLEN", keys(queue).lanes) == 300

@@ -9,7 +9,7 @@ import pytest
 from echomq import EchoMQ, chord, jobs
 from echomq.cli.commands import audit as audit_command
 from echomq.identity.id_format import unix_ms
-from echomq.protocol.verbs import lanes
+from echomq.protocol.verbs import audit_strays, lanes
 from echomq.wire import replication
 from support.apps import burst
 from support.invariants import snapshot
@@ -71,6 +71,48 @@ def test_each_job_returns_to_its_state_with_its_priority_or_due_time(run_cli, sh
     expected["schedule"][delayed] = unix_ms(delayed) + 3_601_000
     assert after.places == expected | {"active": {}}
     assert after.gactive == {lanes.lane_id("acme"): b"1"}
+
+
+@pytest.mark.parametrize("meanwhile", ["its last job completes", "--mend"])
+def test_lane_keeps_its_limit_for_the_jobs_that_are_put_back(run_cli, shop, mq, meanwhile):
+    work = mq.job(name="work", lane="a", lane_ordered=True)(lambda: None)
+    dropped = [work.enqueue().id for _ in range(3)]
+    drop_while_rows_are_away(shop, dropped)
+    if meanwhile == "--mend":
+        run_cli("audit", shop.queue, "--mend")
+    else:
+        work.enqueue()
+        burst(mq)
+    assert run_cli("audit", shop.queue, "--requeue", "--yes").code == 0
+    assert [job.id for job in shop.run(jobs.claim_many(shop.queue, 3)).jobs] == dropped[:1]
+
+
+def test_mend_frees_an_empty_lane_of_its_limit_although_another_job_is_stray(run_cli, shop, mq):
+    evicted = mq.job(name="work", lane="a", lane_limit=1)(lambda: None).enqueue()
+    shop.raw.execute("DEL", shop.keys.job(evicted.id))
+    drop_while_rows_are_away(shop, [shop.put()])
+    assert shop.raw.execute("HLEN", shop.keys.lanes_rules)
+    run_cli("audit", shop.queue, "--mend")
+    assert not shop.raw.execute("HLEN", shop.keys.lanes_rules)
+    assert run_cli("audit", shop.queue, "--requeue", "--yes").code == 0
+
+
+@pytest.mark.parametrize("state", ["active", "scheduled"])
+def test_requeue_leaves_a_job_alone_that_has_got_a_place_while_the_command_asks(run_cli, shop, monkeypatch, state):
+    drop_while_rows_are_away(shop, [job_id := shop.put()])
+    places = []
+
+    def requeue_and_run(*_, **__):
+        assert shop.run(audit_strays.requeue(shop.queue, [job_id], 1)) == 1  # as another operator would
+        job = shop.run(jobs.claim(shop.queue, lease_ms=3_600_000))
+        if state == "scheduled":
+            shop.run(jobs.retry(shop.queue, job.id, job.token, delay_ms=3_600_000, max_attempts=5, error="down"))
+        places.append(snapshot(shop.raw, shop.queue).places)
+
+    monkeypatch.setattr(audit_command, "confirm", requeue_and_run)
+    assert "put back 0 jobs" in run_cli("audit", shop.queue, "--requeue").out
+    assert [snapshot(shop.raw, shop.queue).places] == places
+    assert not shop.run(jobs.sweep(shop.queue)).recovered
 
 
 def test_only_a_confirmed_requeue_puts_jobs_back(run_cli, shop, mq):

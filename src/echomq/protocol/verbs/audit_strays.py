@@ -8,11 +8,12 @@ from typing import Final
 from echomq.identity.id_format import unix_ms
 from echomq.protocol.call import Arg, Call, Plan
 from echomq.protocol.keys import Keys, keys
-from echomq.protocol.replies import as_int, as_list
+from echomq.protocol.replies import as_blobs, as_int, as_list
 from echomq.protocol.scripts import script
 from echomq.protocol.verbs.audit_steps import as_text, batches
 
 _SCHEDULES: Final = script("audit_schedules")
+_LANES: Final = script("audit_stray_lanes")
 _REQUEUE: Final = script("audit_requeue")
 
 STRAY_JOB: Final = "stray:"
@@ -27,6 +28,14 @@ def stray_schedules(k: Keys, names: Iterable[bytes]) -> Plan[list[str]]:
     for records in batches(name for name in names if name.startswith(_RECORDS)):
         found += map(as_text, (yield Call("audit schedules", (k.pending,), tuple(records), as_list, _SCHEDULES)))
     return [f"stray schedule {name}: it cannot fire until it is registered again" for name in found]
+
+
+def lanes_of(k: Keys, job_ids: Iterable[str]) -> Plan[set[bytes]]:
+    """Return the lanes of these stray jobs, which need their limits and order again if `requeue` puts the jobs back."""
+    found: set[bytes] = set()
+    for batch in batches(job_ids):
+        found.update((yield Call("audit lanes", (k.pending,), tuple(batch), as_blobs, _LANES, subject=k.queue)))
+    return found
 
 
 def requeue(queue: str, job_ids: Iterable[str], missing: int) -> Plan[int]:
