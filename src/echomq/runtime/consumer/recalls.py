@@ -33,7 +33,7 @@ class Recalls:
         self._were_empty = False
         """Whether the last recall has emptied the lists."""
         self._watched_with: tuple[int, object] | None = None
-        """The worker's abilities when it last read the names of the lists."""
+        """The worker's abilities when it last read the names of the lists, or None if it must read them again."""
 
     @property
     def is_outdated(self) -> bool:
@@ -96,4 +96,8 @@ class Recalls:
         (name, digests), worker = declined.parse_list_name(list_name), self._worker
         if not isinstance(worker, DeclaringWorker):
             return False
-        return not worker.lack_for(name) and worker.digest_for(name) not in digests
+        if (lack := worker.lack_for(name)) and self.is_outdated:
+            # The lack may be over by the next beat, as when a job process loads at its second try. The abilities would
+            # then seem unchanged, and this list would never be watched.
+            self._watched_with = None
+        return not lack and worker.digest_for(name) not in digests
