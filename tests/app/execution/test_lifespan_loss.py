@@ -350,6 +350,16 @@ def test_worker_exits_with_1(mq, start, then, grace, state):
 
 
 @pytest.mark.slow
+def test_stop_signal_after_a_loss_hands_the_running_job_back(mq, start):
+    job, worker = mq.remote("work").enqueue("hangs"), start("--grace", "600")
+    worker.wait_for_log("ended by itself")
+    worker.signal(signal.SIGTERM)
+    worker.signal(signal.SIGINT)  # the second signal ends the grace period
+    worker.wait()
+    assert (job.state(), job.info().stalled) == ("pending", 0)
+
+
+@pytest.mark.slow
 def test_job_that_keeps_breaking_a_lifespan_is_named_and_isolated(mq, start):
     tasks = IN_THREAD.replace('then == "hangs"', 'then == "hangs" and os.environ["WORKER"] == str(os.getpid())')
     tasks += 'os.environ.setdefault("WORKER", str(os.getpid()))'

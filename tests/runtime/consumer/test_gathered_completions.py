@@ -13,9 +13,10 @@ import pytest
 
 from echomq import admin
 from echomq.protocol.backoff import Fixed
-from echomq.runtime import Claimed, Consumer
+from echomq.runtime import Claimed, Consumer, Done
 from echomq.runtime.consumer import claim_ahead
 from echomq.runtime.consumer.fetcher import Fetcher
+from echomq.runtime.consumer.handler_runner import Router
 from support.claiming_ahead import claim_greedily
 from support.consumer_scene import ConsumerScene, until
 
@@ -41,11 +42,17 @@ class Backlog:
         self.end_at_once = 0
         """How many of the next jobs end as soon as they start."""
 
-    async def handler(self, job: Claimed) -> None:
+    def route(self, job: Claimed) -> object:
+        """Return an outcome for a job that ends at its start. A coroutine can end that early only from Python 3.12."""
+        if not self.end_at_once:
+            return self._run(job)
+        self.end_at_once -= 1
         self.started.append(job.id)
-        if self.end_at_once:
-            self.end_at_once -= 1
-        elif len(self.started) > QUICK and not self.is_free:
+        return Done()
+
+    async def _run(self, job: Claimed) -> None:
+        self.started.append(job.id)
+        if len(self.started) > QUICK and not self.is_free:
             self.running.append(turn := asyncio.Event())
             await turn.wait()
 
@@ -53,7 +60,7 @@ class Backlog:
     async def consuming(self, **options: Any) -> AsyncIterator[Consumer]:
         """Start a consumer, and wait until it has settled the quick jobs and claimed all that it may."""
         options = {"concurrency": SLOTS, "claim_ahead": True, "beat_ms": HOUR_MS, "lease_ms": HOUR_MS} | options
-        async with self.scene.consuming(self.handler, **options) as self.consumer:
+        async with self.scene.consuming(Router(self.route), **options) as self.consumer:
             await until(lambda: len(self.running) == options["concurrency"], "every slot in use")
             await until(self._is_quiet_after_beat, "the quick jobs' completions")
             yield self.consumer
@@ -112,12 +119,15 @@ async def test_finished_jobs_share_one_call_once_they_fill_half_a_round_trip(bac
 
 
 async def test_job_that_ends_at_its_start_frees_its_slot_at_once_while_another_keeps_running(backlog: Backlog) -> None:
-    async with backlog.consuming():
+    async with backlog.consuming() as consumer:
+        in_use, after_starts = [], consumer._claim_ahead._after_starts
+        # Count as each round of starts ends, because any later wake of the consumer would fill a forgotten slot too.
+        consumer._claim_ahead._after_starts = lambda: (in_use.append(len(consumer._slots.running())), after_starts())
         backlog.end_at_once = 1
         for _ in range(2):
             backlog.running.pop(0).set()
         await until(lambda: len(backlog.running) == SLOTS, "every slot in use again")
-        assert len(backlog.started) == QUICK + SLOTS + 3
+        assert (len(backlog.started), set(in_use)) == (QUICK + SLOTS + 3, {SLOTS})
         await backlog.drain()
 
 

@@ -4,8 +4,16 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
+from echomq.protocol.backoff import Fixed
 from echomq.protocol.replies import Claimed
+from echomq.protocol.verbs import jobs
 from echomq.runtime import Later
+from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.consumer.settlement import Settler, YieldRequest
+from echomq.runtime.outcomes import Declined
+from echomq.wire import aconnect
 from support.consumer_scene import ConsumerScene, until
 
 MINUTE = 60_000
@@ -57,3 +65,26 @@ async def test_lone_worker_claims_an_unknown_job_again_at_its_beat(scene: Consum
     scene.enqueue()
     async with scene.consuming(unknown, beat_ms=100):
         await until(lambda: len(scene.seen) == 3)
+
+
+@pytest.mark.parametrize(
+    ("spaced", "request_"),
+    [
+        ((False, True), YieldRequest.AT_ONCE),
+        ((True, False), YieldRequest.AT_ONCE),
+        ((True, True), YieldRequest.AFTER_OVERDUE_WORK),
+    ],
+)
+async def test_spaced_job_does_not_weaken_another_jobs_request_to_yield_at_once(
+    scene: ConsumerScene, spaced: tuple[bool, bool], request_: YieldRequest
+) -> None:
+    scene.enqueue(count=2)
+    async with aconnect(scene.server.url) as conn:
+        claimed = [ActiveJob(job) for job in (await conn.run(jobs.claim_many(scene.queue, 2))).jobs]
+        settler = Settler(scene.queue, retry_delay=Fixed(MINUTE), max_attempts=3, active=set(claimed))
+        for active, is_spaced in zip(claimed, spaced, strict=True):
+            active.outcome = Declined(MINUTE, True, "new job", is_spaced=is_spaced)
+            settler.waiting.append(active)
+        batch, calls = settler.take(10)
+        assert settler.answered(batch, iter(await conn.run_many(calls))) is None
+    assert settler.yield_request is request_
