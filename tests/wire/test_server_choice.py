@@ -43,6 +43,14 @@ def test_embedded_server_notice_names_the_folder_and_ignored_url_variable_once(
     assert "secret" not in said
 
 
+def test_embedded_server_notice_names_a_late_load_dotenv(shop, monkeypatch, caplog) -> None:
+    mq = EchoMQ()
+    monkeypatch.setenv("ECHOMQ_URL", f"unix://{shop}/socket")
+    mq.backend.connections.server.source()
+    (said,) = caplog.messages
+    assert "set after EchoMQ() was called, as by a late load_dotenv()" in said
+
+
 def test_explicitly_chosen_embedded_server_logs_no_notice(caplog) -> None:
     choose(embedded=True)
     choose(home="data")
