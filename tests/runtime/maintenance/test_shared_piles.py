@@ -10,7 +10,7 @@ from echomq.protocol.keys import keys
 from echomq.protocol.verbs import flows, jobs
 from echomq.protocol.verbs.callbacks import Callback
 from echomq.protocol.verbs.flow_notices import Delivery
-from echomq.protocol.verbs.flows import Node, OnDeath
+from echomq.protocol.verbs.flows import Node
 from echomq.runtime.maintenance.owed_callbacks import admit_owed
 from echomq.wire import aconnect
 
@@ -27,11 +27,14 @@ async def make_pile(conn, queue, kind):
     if kind == "malformed":
         await conn.execute("RPUSH", keys(queue).outbox, *(f"nonsense {number}" for number in range(PILE)))
         return keys(queue).outbox
-    children = tuple(Node(queue, mint(), b"c", on_death=OnDeath.IGNORE) for _ in range(PILE + 1))
-    await conn.run(flows.add(Node(f"{queue}-parent", mint(), b"p", children)))
+    parents = [Node(f"{queue}-parent", mint(), b"p", (Node(queue, mint(), b"c"),)) for _ in range(PILE)]
+    await conn.run(together(map(flows.add, parents)))
     for job in (await conn.run(jobs.claim_many(queue, PILE))).jobs:
         failed = jobs.retry(queue, job.id, job.token, delay_ms=0, max_attempts=1, error="e")
         await conn.run(jobs.complete(queue, job.id, job.token) if kind == "completed child" else failed)
+    if kind == "doubted":  # the notices were delivered but not removed, and the parents have been retried since
+        await conn.run_many(map(flows.deliver, await conn.run(flows.outbox(queue, limit=PILE))))
+        await conn.run_many(admin.reprocess_job(parent.queue, parent.id) for parent in parents)
     return keys(queue).outbox
 
 
@@ -50,7 +53,7 @@ def commands_on(monitor, key):
     return found
 
 
-KINDS = ["no callback", "callback", "completed child", "dead child", "malformed"]
+KINDS = ["no callback", "callback", "completed child", "dead child", "doubted", "malformed"]
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -81,4 +84,4 @@ async def test_user_without_lpos_clears_a_pile_too(start_server, queue, kind):
             await asyncio.gather(*(clear_pile(conn, queue, kind) for _ in range(WORKERS)))
             client.execute("ACL", "SETUSER", "default", "+lpos")
         assert await conn.execute("LLEN", key) == 0
-        assert await conn.run(jobs.pending_size(queue)) == {"no callback": 0, "callback": PILE}.get(kind, 1)
+        assert await conn.run(jobs.pending_size(queue)) == (PILE if kind == "callback" else 0)
