@@ -31,7 +31,7 @@ BREAKS = [
     Break(
         "complete asks for the token",
         ("complete",),
-        r"elseif stored\[1\] ~= args\[at \+ 1\] then",
+        r"elseif attempts ~= args\[at \+ 1\] then",
         "elseif false then",
         {"stale", "metrics"},
     ),
@@ -62,15 +62,15 @@ BREAKS = [
     Break(
         "a cancelled job is not retried",
         ("retry",),
-        r"if again and row\[4\] then",
+        r"if again and cancel_request then",
         "if false then",
         {"cancel_minded"},
     ),
     Break(
         "a cancelled job is not put off or handed back",
         ("delay", "release"),
-        r"local group, cancel_reason = row\[2\], row\[3\]",
-        "local group, cancel_reason = row[2], nil",
+        r"local _, group, cancel_reason = unpack\(row\)",
+        "local _, group, cancel_reason = unpack(row, 1, 2)",
         {"cancel_minded", "left_to_script"},
     ),
     Break(
@@ -83,8 +83,8 @@ BREAKS = [
     Break(
         "promote leads a grouped job to its lane",
         ("promote",),
-        r"if row and row\[1\] then",
-        "if false then",
+        r"elseif group then(?=\s+local readable)",
+        "elseif false then",
         {"schedule_lane", "back_to_lane", "left_to_script"},
     ),
     Break(
@@ -188,7 +188,7 @@ BREAKS = [
     Break(
         "a paused queue serves no claim",
         ("claim",),
-        r"if meta\[1\] then return 0, 'paused' end",
+        r"if paused then return 0, 'paused' end",
         "",
         {"queue_pause", "claim_why"},
     ),
@@ -196,7 +196,7 @@ BREAKS = [
     Break(
         "a completion frees its deduplication key",
         ("complete",),
-        r"if stored\[4\] then free_dedup_key\(id, stored\[4\]\) end",
+        r"if dedup then free_dedup_key\(id, dedup\) end(?=\s+if args)",
         "",
         {"dedup_freed", "dedup_replace"},
     ),
@@ -220,7 +220,7 @@ BREAKS = [
     Break("an expired job spends no start", ("claim",), r" and not has_expired\(taken\)", "", {"expired_rate"}),
     Break("an expired job spends no rate", ("claim",), r"has_expired\(i\) and 0 or 1", "1", {"expired_rate"}),
     Break("a reprocess drops the expiry", ("reprocess",), r"(?m)^drop_expiry\(id\)", "", {"reprocess_expiry"}),
-    Break("a death is owed by name", (), r"name_in_envelope\(row\[1\]\)", "false", {"death_owed"}),
+    Break("a death is owed by name", (), r"payload and name_in_envelope\(payload\)", "false", {"death_owed"}),
     Break("a refund stays in its window", ("put_off",), r"> tonumber\(claimed\)", "< 0", {"rate_refund"}),
     Break("a lane gets its start back", ("put_off",), r"pcall\(refund_lane_rate,", "pcall(type,", {"rate_refund"}),
     Break("a full server takes completions", ("complete",), r"#!lua flags=allow-oom", "#!lua", {"server_full"}),

@@ -78,10 +78,10 @@ end
 -- result is false if the job's latest run was delayed or failed before it loaded the memo, because such a job is meant
 -- to be due later.
 local function has_missed_news(id, waits)
-  local row = read_row(id, 'attempts', 'memo', 'child_news')
-  if string.match(row[2] or '', '^%d+') ~= row[1] then return false end
+  local attempts, memo, child_news = unpack(read_row(id, 'attempts', 'memo', 'child_news'))
+  if string.match(memo or '', '^%d+') ~= attempts then return false end
   local has_come = read('HEXISTS', row_of(id), 'm:' .. waits) == 1
-  if string.sub(waits, 1, 7) == 'gather:' then has_come = row[3] == '1' end
+  if string.sub(waits, 1, 7) == 'gather:' then has_come = child_news == '1' end
   -- @include now
   return has_come and (tonumber(read('ZSCORE', base .. 'schedule', id) or nil) or 0) > now
 end
@@ -90,16 +90,17 @@ local i = 1
 while i <= #ARGV do
   local id, groups, seen = ARGV[i], {}, {}
   local row = read_row(id, 'state', 'group', 'parent', 'parent_queue', 'parent_policy', 'priority', 'waits', 'reached')
-  local function note(group)
-    if not seen[group] then groups[#groups + 1] = group end
-    seen[group] = true
+  local state, group, parent, parent_queue, parent_policy, priority, waits, reached = unpack(row or {})
+  local function note(lane)
+    if not seen[lane] then groups[#groups + 1] = lane end
+    seen[lane] = true
   end
   for n = i + 2, i + 1 + tonumber(ARGV[i + 1]) do note(ARGV[n]) end
-  if row and row[2] then note(row[2]) end
+  if group then note(group) end
   i = i + 2 + tonumber(ARGV[i + 1])
-  local places, name, off, right = found(id, groups, row and row[6])
+  local places, name, off, right = found(id, groups, priority)
   local where = table.concat(places, ', ')
-  local state = row and row[1] or 'missing'
+  state = state or 'missing'
   if not row then
     local is = redis.call('TYPE', row_of(id)).ok
     if #places > 0 then
@@ -111,36 +112,37 @@ while i <= #ARGV do
     breach(id, 'in several places: ' .. where)
   elseif #places == 0 then
     local readable = state ~= 'awaiting_children' or parent_keys_readable(id)
-    local waits = readable and tonumber(read('GET', row_of(id) .. ':dependencies') or nil) or 0
+    local children = readable and tonumber(read('GET', row_of(id) .. ':dependencies') or nil) or 0
     if state ~= 'awaiting_children' then
       breach(id, 'stray: a row in no place, its state is ' .. state)
     elseif not readable then
-      waits = 0
-    elseif waits < 1 then
+      children = 0
+    elseif children < 1 then
       breach(id, 'held, and waits for no child')
     end
     -- List a waiting parent, so that the caller can check its number of outstanding children. Skip this while a large
     -- flow is being built, because that flow's parents do not have all their children yet.
-    if state == 'awaiting_children' and waits > 0 and redis.call('EXISTS', base .. 'flow:adding') == 0 then
+    if state == 'awaiting_children' and children > 0 and redis.call('EXISTS', base .. 'flow:adding') == 0 then
       waiting_parents[#waiting_parents + 1] = id
-      waiting_parents[#waiting_parents + 1] = waits
+      waiting_parents[#waiting_parents + 1] = children
     end
   elseif state ~= name then
     breach(id, 'state ' .. state .. ' but in ' .. where)
-  elseif where == 'pending' and row[2] then
-    breach(id, 'carries group ' .. row[2] .. ' but lies in flat pending')
-  elseif name == 'pending' and where ~= 'pending' and where ~= 'lane ' .. (row[2] or '') then
-    breach(id, 'carries ' .. (row[2] and 'group ' .. row[2] or 'no group') .. ' but lies in ' .. where)
+  elseif where == 'pending' and group then
+    breach(id, 'carries group ' .. group .. ' but lies in flat pending')
+  elseif name == 'pending' and where ~= 'pending' and where ~= 'lane ' .. (group or '') then
+    breach(id, 'carries ' .. (group and 'group ' .. group or 'no group') .. ' but lies in ' .. where)
   end
-  if row and row[3] and (row[4] or THIS_QUEUE) == THIS_QUEUE and awaited(id, row[3]) then awaiting_parents[#awaiting_parents + 1] = row[3] end
+  local has_parent_here = parent and (parent_queue or THIS_QUEUE) == THIS_QUEUE
+  if has_parent_here and awaited(id, parent) then awaiting_parents[#awaiting_parents + 1] = parent end
   -- Report a dead child whose parent was never notified. A parent in another queue is not checked, because the notice
   -- of the child's death may still be in the outbox.
-  if where == 'dead' and row and row[3] and not row[4] and row[5] ~= 'id' and missed_death(id, row[3]) then
-    breach(row[3], 'held, and was never told that its child ' .. id .. ' is dead')
+  if where == 'dead' and parent and not parent_queue and parent_policy ~= 'id' and missed_death(id, parent) then
+    breach(parent, 'held, and was never told that its child ' .. id .. ' is dead')
   end
-  if row and row[7] and row[7] ~= row[8] then breach(id, 'waits for ' .. row[7] .. ', which it has not reached') end
-  if row and row[7] and state == 'scheduled' and has_missed_news(id, row[7]) then
-    breach(id, 'waits for ' .. row[7] .. ', which has come')
+  if waits and waits ~= reached then breach(id, 'waits for ' .. waits .. ', which it has not reached') end
+  if waits and state == 'scheduled' and has_missed_news(id, waits) then
+    breach(id, 'waits for ' .. waits .. ', which has come')
   end
   if row and off then breach(id, 'scores ' .. off .. ' in ' .. where .. ', not ' .. right) end
 end

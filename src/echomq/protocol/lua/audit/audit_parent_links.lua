@@ -19,10 +19,11 @@ end
 
 for i = 2, #ARGV do
   local row = read_row(ARGV[i], 'parent', 'parent_queue', 'also', 'state')
-  if row and row[1] then
-    local notifier = row[4] == 'dead' and '!' .. ARGV[i] or ARGV[i]
-    note(row[2] and notifier or ARGV[i], row[2] or THIS_QUEUE, row[1])
-    for queue, parent in further_parents(row[3]) do note(notifier, queue, parent) end
+  local parent, parent_queue, also, state = unpack(row or {})
+  if parent then
+    local notifier = state == 'dead' and '!' .. ARGV[i] or ARGV[i]
+    note(parent_queue and notifier or ARGV[i], parent_queue or THIS_QUEUE, parent)
+    for queue, other in further_parents(also) do note(notifier, queue, other) end
   end
 end
 return out

@@ -28,9 +28,9 @@ end
 -- Return a true value if the job was added. A job whose lane has a key of the wrong type is left out.
 local function put_back(id, minted)
   local row = read_row(id, 'state', 'group', 'priority')
-  if not row or not pcall(check_lane_types, row[2]) or is_placed(id, row[2]) then return false end
-  local state, group = row[1], row[2]
-  if state == 'pending' then return add_pending(id, group, row[3]) end
+  local state, group, priority = unpack(row or {})
+  if not row or not pcall(check_lane_types, group) or is_placed(id, group) then return false end
+  if state == 'pending' then return add_pending(id, group, priority) end
   if state == 'active' then return redis.call('ZADD', base .. 'active', now, id) end
   if state == 'dead' then return redis.call('ZADD', base .. 'dead', 0, id) end
   local due = state == 'scheduled' and due_of(id, minted)

@@ -11,7 +11,8 @@ local out, missing, lost = {}, {}, 0
 for i = 2, #ARGV, 3 do
   local id, n = ARGV[i], #out + 1
   local row = read_row(id, 'parent', 'parent_queue', 'state')
-  out[n] = row and child_of(row, ARGV[i + 1], ARGV[i + 2]) and row[3] ~= 'dead' and 1 or 0
+  local parent, parent_queue, state = unpack(row or {})
+  out[n] = is_same_parent(parent, parent_queue, ARGV[i + 1], ARGV[i + 2]) and state ~= 'dead' and 1 or 0
   if out[n] == 0 then
     missing[table.concat({ ARGV[i + 2], ARGV[i + 1], id }, '\0')] = n
     lost = lost + 1

@@ -9,7 +9,8 @@
 -- @include wake
 local id = ARGV[1]
 local row = read_row(id, 'attempts', 'state', 'group', 'behind')
-if not row or row[1] ~= ARGV[2] then return 1 end
-if row[2] == 'active' then return 0 end
-wake(end_job_delay(id, row[2], row[3], row[4]))
+local attempts, state, group, behind = unpack(row or {})
+if not row or attempts ~= ARGV[2] then return 1 end
+if state == 'active' then return 0 end
+wake(end_job_delay(id, state, group, behind))
 return 1

@@ -11,17 +11,18 @@
 -- @include dedup_key_free
 local id = ARGV[1]
 local row = read_row(id, 'state', 'group', 'lock')
+local _, group, lock = unpack(row or {})
 if not row then
   check_types('pending', 'active', 'schedule', 'dead')
   for _, set in ipairs({ 'pending', 'active', 'schedule', 'dead' }) do redis.call('ZREM', base .. set, id) end
   return -1
 end
-if locked(id, row[3]) then return redis.error_reply('EMQLOCK job is locked') end
+if locked(id, lock) then return redis.error_reply('EMQLOCK job is locked') end
 check_types('schedule', 'dead')
-check_lane_types(row[2])
+check_lane_types(group)
 local has_parent = check_parent_types(id)
-local place = place_of(id, row[2])
-local opened = place and leave_place(id, row[2], place)
+local place = place_of(id, group)
+local opened = place and leave_place(id, group, place)
 redis.call('ZREM', base .. 'schedule', id)
 redis.call('ZREM', base .. 'dead', id)
 if ARGV[2] ~= '' then free_dedup_key(id, ARGV[2]) end

@@ -29,9 +29,10 @@ local id, schedule = ARGV[1], base .. 'schedule'
 local asked, refused = parse_due('reschedule job', ARGV[2], ARGV[3])
 if not asked then return refused end
 local row = read_row(id, 'waits', 'behind', 'follower', 'attempts', 'stalled', 'declined')
-if not row or row[1] or row[2] or not redis.call('ZSCORE', schedule, id) then return 0 end
+local waits, behind, follower, attempts, stalled, last_decline = unpack(row or {})
+if not row or waits or behind or not redis.call('ZSCORE', schedule, id) then return 0 end
 -- A follower passes its arguments and its due time to this job once. Let that happen now, or it would undo the move.
-if row[3] then hold_follower(row[3]) end
+if follower then hold_follower(follower) end
 
 local due = string.format('%.0f', math.max(asked, now))
 local stored = redis.call('HGET', row_of(id), 'payload') or ''
@@ -40,15 +41,15 @@ local declined = declined_job(id)
 local expiry, postponed_by = expiry_of(stored), asked - (declined and declined.due_ms or redis.call('ZSCORE', schedule, id))
 local payload = expiry and expiring_at(stored, expiry + postponed_by) or stored
 -- After the first claim the envelope's due time is not used, and changing it would void the job's memo (protocol §15).
-if row[4] == '0' then payload = due_at(payload, due) end
+if attempts == '0' then payload = due_at(payload, due) end
 if payload ~= stored then redis.call('HSET', row_of(id), 'payload', payload) end
 redis.call('ZADD', schedule, 'XX', due, id)
 redis.call('HSET', row_of(id), 'due_ms', due)
 redis.call('HDEL', row_of(id), 'hours')
 -- Drop the decline's token, so that no recall ends the new delay, even if its end is the same.
-if row[6] then redis.call('HSET', row_of(id), 'declined', (string.gsub(row[6], '^%d+', '0'))) end
+if last_decline then redis.call('HSET', row_of(id), 'declined', (string.gsub(last_decline, '^%d+', '0'))) end
 -- The worker that delayed a stalled job ends that delay early unless the token has changed (protocol §12.5).
-if row[5] then best_effort('HINCRBY', row_of(id), 'attempts', 1) end
+if stalled then best_effort('HINCRBY', row_of(id), 'attempts', 1) end
 if best_effort('ZSCORE', base .. 'metrics:failing', id) then record_failing(id, tonumber(due)) end
 wake_if_first(schedule, id)
 return tonumber(due)

@@ -1,7 +1,8 @@
 #!lua flags=allow-oom
 -- lane limit: set how many of a lane's jobs may be active at once (protocol §6).
 -- KEYS[1] -> glimit   KEYS[2] -> gactive   KEYS[3] -> ring   KEYS[4] -> paused   KEYS[5] -> wake
--- ARGV[1] -> base     ARGV[2] -> group     ARGV[3] -> n >= 1, exempt, or 0 to revert to the limit set in code, if any
+-- ARGV[1] -> base (unused)   ARGV[2] -> group
+-- ARGV[3] -> n >= 1, exempt, or 0 to revert to the limit set in code, if any
 -- ARGV[4] -> the lane's name; optional
 -- returns 1; ERR if n is not an integer
 -- @include parse_number

@@ -2,7 +2,7 @@
 -- reassign: move a pending job to another lane (protocol §6).
 -- KEYS[1] -> row   KEYS[2] -> lane of dst   KEYS[3] -> ring   KEYS[4] -> paused   KEYS[5] -> glimit   KEYS[6] -> gactive
 -- KEYS[7] -> wake
--- ARGV[1] -> id    ARGV[2] -> dst   ARGV[3] -> base
+-- ARGV[1] -> id    ARGV[2] -> dst   ARGV[3] -> base (unused)
 -- returns 1; 0 same lane; -1 no row or no group; -2 not pending
 -- @include job_place
 -- @include make_pending

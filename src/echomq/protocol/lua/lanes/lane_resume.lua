@@ -1,7 +1,7 @@
 #!lua flags=allow-oom
 -- lane resume: allow claims from a paused lane again, whether the pause is timed or indefinite (protocol §6).
 -- KEYS[1] -> paused   KEYS[2] -> ring   KEYS[3] -> glimit   KEYS[4] -> gactive   KEYS[5] -> wake
--- ARGV[1] -> base     ARGV[2] -> group
+-- ARGV[1] -> base (unused)   ARGV[2] -> group
 -- returns 1
 -- @include end_rests
 -- @include check_types

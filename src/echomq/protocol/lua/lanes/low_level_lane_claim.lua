@@ -3,7 +3,7 @@
 -- the lane's weight in jobs, as far as the lane's concurrency limit allows, and gives them all the same lease deadline.
 -- This script implements `lanes.claim` and `lanes.claim_weighted`; an app's workers run claim.lua.
 -- KEYS[1] -> ring     KEYS[2] -> active
--- ARGV[1] -> base     ARGV[2] -> lease ms   ARGV[3] -> `weighted`, or '' to claim one job
+-- ARGV[1] -> base (unused)   ARGV[2] -> lease ms   ARGV[3] -> `weighted`, or '' to claim one job
 -- returns the reply of claim_reply.lua; its `why` is '' when a lane was served, else empty, paused, ceiling or rate
 -- @include lease
 -- @include lane_rotation

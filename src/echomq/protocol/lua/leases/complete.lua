@@ -3,7 +3,7 @@
 -- Workers use this only for a job that has a callback, or for a callback that they forwarded to another queue.
 -- Otherwise they use complete_many.lua or complete_and_claim.lua.
 -- KEYS[1] -> active   KEYS[2] -> row
--- ARGV[1] -> id       ARGV[2] -> token   ARGV[3] -> base
+-- ARGV[1] -> id       ARGV[2] -> token   ARGV[3] -> base (unused)
 -- ARGV[4] -> result to keep, optional    ARGV[5] -> its ttl in ms, 0 keeps none
 -- ARGV[6] -> id of the callback    ARGV[7] -> its payload    ARGV[8] -> its options; optional, enqueued only if the job
 --   is completed

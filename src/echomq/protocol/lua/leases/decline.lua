@@ -11,8 +11,8 @@
 -- @include declined_order
 local MAX_DELAY_MS, NOTICE_MS = 300000, 250
 local id, token, digest, spacing = ARGV[1], ARGV[2], ARGV[6], tonumber(ARGV[7])
-local row = read_row(id, 'declined', 'priority', 'group', 'due_ms') or {}
-local declined_at, runnable_at, digests = string.match(row[1] or '', '^(%d+) %d+ (%d+) ([%x,]*)$')
+local last_decline, priority, group, due_ms = unpack(read_row(id, 'declined', 'priority', 'group', 'due_ms') or {})
+local declined_at, runnable_at, digests = string.match(last_decline or '', '^(%d+) %d+ (%d+) ([%x,]*)$')
 -- Only declines in a row count towards the limits.
 if tonumber(declined_at or '') ~= token - 1 then runnable_at = string.format('%.0f', token - 1) end
 runnable_at, digests = spacing > 0 and token or runnable_at, digests or ''
@@ -27,12 +27,12 @@ if spacing > 0 then
   -- Round up to a second, so that the delays of a backlog end in groups that share their round trips.
   delay_ends = math.ceil((delay_ends + added) / 1000) * 1000
 end
-local in_order = ARGV[4] == '1' and row[3]
+local in_order = ARGV[4] == '1' and group
 local reply = put_off_job(id, token, delay_ends, in_order, ARGV[9], ARGV[10] == '1')
 if reply then return reply end
 -- The job keeps its due time. A recall compares the time in `declined` with the job's score in `schedule`, or with
 -- `due_ms` if the job waits in an ordered lane.
-local due = string.format('%.0f', math.min(tonumber(row[4] or ARGV[8]) or now, now))
+local due = string.format('%.0f', math.min(tonumber(due_ms or ARGV[8]) or now, now))
 local declined = string.format('%s %.0f %s %s', token, in_order and due or delay_ends, runnable_at, digests)
 redis.call('HSET', KEYS[1], 'declined', declined, 'due_ms', due)
 
@@ -43,9 +43,9 @@ local function add_to_list()
     if (best_effort('HGET', row_of(other), 'state') or 'dead') == 'dead' then remove_entry(list, member) end
   end
   -- Workers of 0.6 recall by this score: by priority, and then in the order of the first declines.
-  redis.call('ZADD', entries, 'NX', string.format('%.0f', now - 1e13 * (tonumber(row[2] or nil) or 0)), id)
+  redis.call('ZADD', entries, 'NX', string.format('%.0f', now - 1e13 * (tonumber(priority or nil) or 0)), id)
   redis.call('PEXPIRE', entries, KEEP_MS)
-  add_to_order(list, id, row[3], row[2])
+  add_to_order(list, id, group, priority)
   if math.abs(now - (tonumber(redis.call('ZSCORE', lists, list) or nil) or 0)) < NOTICE_MS then return end
   redis.call('ZREMRANGEBYSCORE', lists, '-inf', now - KEEP_MS)
   redis.call('ZADD', lists, now, list)

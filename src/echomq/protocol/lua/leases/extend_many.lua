@@ -2,7 +2,7 @@
 -- extend many: set a new lease deadline for each job that is still active under its token (protocol §5).
 -- Workers use renew_leases.lua instead, and this only for overdue renewals while they stop.
 -- KEYS[1] -> active
--- ARGV[1] -> base   ARGV[2] -> lease ms   then id, token per job
+-- ARGV[1] -> base (unused)   ARGV[2] -> lease ms   then id, token per job
 -- returns the ids that were not extended: stale, not active or gone; ERR lease, ERR arity
 -- @include lease
 -- @include check_shape

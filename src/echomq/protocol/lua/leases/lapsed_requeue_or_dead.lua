@@ -4,7 +4,7 @@
 -- stall counted, and the other jobs are still handled.
 -- Workers use this, and not lapsed_requeue_uncounted.lua or lapsed_requeue_one_lane.lua.
 -- KEYS[1] -> active   KEYS[2] -> pending   KEYS[3] -> dead
--- ARGV[1] -> base     ARGV[2] -> max_stalled   ARGV[3] -> limit   ARGV[4] -> the name of a worker, optional
+-- ARGV[1] -> base (unused)   ARGV[2] -> max_stalled   ARGV[3] -> limit   ARGV[4] -> the name of a worker, optional
 -- Optional, from consumers (§12.5):
 -- ARGV[5] -> maximum stalls while running alone, or 0 to ignore the marks of mark_lapse_cause.lua
 -- ARGV[6] -> grace period ms   ARGV[7] -> lease ms   then id, token per job of the caller whose lease is to be renewed

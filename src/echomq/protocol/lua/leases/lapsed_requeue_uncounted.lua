@@ -2,7 +2,7 @@
 -- lapsed requeue uncounted: requeue up to 100 jobs whose leases expired, without counting a stall (protocol §5).
 -- Workers run lapsed_requeue_or_dead.lua instead.
 -- KEYS[1] -> active   KEYS[2] -> pending
--- ARGV[1] -> base
+-- ARGV[1] -> base (unused)
 -- returns the number of jobs requeued
 -- @include job_place
 -- @include make_pending

@@ -3,7 +3,7 @@
 -- meanwhile becomes dead.
 -- release_parent.lua and release_schedule.lua are unrelated: they end the wait of a parent and of a schedule.
 -- KEYS[1] -> row   KEYS[2] -> active   KEYS[3] -> pending
--- ARGV[1] -> id    ARGV[2] -> token    ARGV[3] -> base
+-- ARGV[1] -> id    ARGV[2] -> token    ARGV[3] -> base (unused)
 -- ARGV[4] -> optional: the job's claim time, to refund the rate limit for a job that has not started
 -- returns 1; dead: it was cancelled; EMQSTALE job gone; EMQSTALE release token mismatch; EMQSTATE release not active
 -- @include hand_back

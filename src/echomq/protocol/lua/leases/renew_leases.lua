@@ -3,7 +3,7 @@
 -- (protocol §2, §3, §7).
 -- Workers use this. extend.lua and extend_many.lua only move the deadlines.
 -- KEYS[1] -> active
--- ARGV[1] -> base   ARGV[2] -> lease ms
+-- ARGV[1] -> base (unused)   ARGV[2] -> lease ms
 -- ARGV[3] -> field, to also set the row's `lock` field if the server supports hash-field TTL; or `by ` and
 --   the worker's name, to also lose the jobs that another worker runs under the same token; or ''
 -- then id, token per job
@@ -24,13 +24,15 @@ local lost, cancelled, forgotten, worker = {}, {}, {}, string.match(ARGV[3], '^b
 for i = 4, #ARGV, 2 do
   local id, token = ARGV[i], ARGV[i + 1]
   local row = read_row(id, 'attempts', 'cancel', 'started')
+  local attempts, cancel_request, started = unpack(row or {})
   if not row then
     -- @include count_missing
     count_missing(redis.call('ZREM', KEYS[1], id))
   end
-  if worker and row and (runs_elsewhere(row[3], token, worker) or (tonumber(row[1] or nil) or 0) < tonumber(token)) then
+  if worker and row and (runs_elsewhere(started, token, worker) or (tonumber(attempts or nil) or 0) < tonumber(token))
+  then
     lost[#lost + 1], forgotten[#forgotten + 1] = id, id
-  elseif row and row[1] == token and redis.call('ZSCORE', KEYS[1], id) then
+  elseif row and attempts == token and redis.call('ZSCORE', KEYS[1], id) then
     redis.call('ZADD', KEYS[1], 'XX', deadline, id)
     redis.call('SET', row_of(id) .. ':lock', token, 'PX', two_leases)
     if ARGV[3] == 'field' then
@@ -39,9 +41,9 @@ for i = 4, #ARGV, 2 do
         redis.call('HDEL', row_of(id), 'lock')
       end
     end
-    if row[2] then
+    if cancel_request then
       cancelled[#cancelled + 1] = id
-      cancelled[#cancelled + 1] = row[2]
+      cancelled[#cancelled + 1] = cancel_request
     end
   else
     lost[#lost + 1] = id

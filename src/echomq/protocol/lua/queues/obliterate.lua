@@ -17,18 +17,17 @@ delete_wrong_types()
 
 -- Delete a job, its result and its waiting ancestors, which are not listed in any set.
 local function erase(id, is_active)
-  local link = read_row(id, 'parent', 'parent_queue', 'group')
+  local parent, parent_queue, group = unpack(read_row(id, 'parent', 'parent_queue', 'group') or {})
   obliterate_job(id)
   left = left - 1
-  if not link then return end
-  if is_active and link[3] then
-    delete_broken_lane(link[3])
-    local before = lane_claimable(link[3])
-    decrement_lane_active(link[3])
-    update_ring(link[3], before)
+  if is_active and group then
+    delete_broken_lane(group)
+    local before = lane_claimable(group)
+    decrement_lane_active(group)
+    update_ring(group, before)
   end
-  local above = link[1] and not link[2] and read_row(link[1], 'state')
-  if above and above[1] == 'awaiting_children' then erase(link[1]) end
+  local above = parent and not parent_queue and read_row(parent, 'state')
+  if above and above[1] == 'awaiting_children' then erase(parent) end
 end
 
 local function empty(set, is_active)

@@ -7,4 +7,5 @@
 -- @include run_standing
 -- @include last_write
 local row, reply = run_standing(ARGV[1], ARGV[2], 'memo', 'runs')
-return row and check_last_write(ARGV[1], row[4], row[5], 3) or reply
+local memo, runs = unpack(row or {})
+return row and check_last_write(ARGV[1], memo, runs, 3) or reply

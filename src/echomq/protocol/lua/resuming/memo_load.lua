@@ -13,10 +13,11 @@
 local id, digest = ARGV[1], ARGV[3]
 local row, standing = run_standing(id, ARGV[2], 'state', 'memo', 'waits', 'child_news', 'memo_size', 'due_ms', 'runs')
 if not row then return standing end
-if row[4] ~= 'active' then return redis.error_reply('EMQSTALE step not active') end
-local waits, size, runs = row[6], tonumber(row[8] or nil) or 0, row[10]
+local state, memo, waits, child_news, memo_size, due_ms, runs = unpack(row)
+if state ~= 'active' then return redis.error_reply('EMQSTALE step not active') end
+local size = tonumber(memo_size or nil) or 0
 -- The field `memo` ends with the digest of the payload that the entries were recorded for.
-if row[5] and string.match(row[5], '%S*$') ~= digest then
+if memo and string.match(memo, '%S*$') ~= digest then
   local void = { 'reached', 'waits' }
   size = 0
   for _, field in ipairs(memo_fields(id)) do
@@ -29,13 +30,13 @@ if row[5] and string.match(row[5], '%S*$') ~= digest then
 elseif waits then
   close_wait(id, waits)
 end
-if string.match(row[5] or '', '^%d+') ~= ARGV[2] then
-  local due = tonumber(row[9] or nil)
+if string.match(memo or '', '^%d+') ~= ARGV[2] then
+  local due = tonumber(due_ms or nil)
   due = due and math.min(due, now)
   runs = note_run_times(id, 'D', due, 'R', math.max(now - ARGV[4], due or 0)) or runs
 end
 redis.call('HSET', KEYS[1], 'memo', ARGV[2] .. ' ' .. digest)
-if row[7] == '1' then redis.call('HSET', KEYS[1], 'child_news', '0') end
+if child_news == '1' then redis.call('HSET', KEYS[1], 'child_news', '0') end
 local load = load_id(ARGV[2], runs)
 -- A large memo would hold up the server, so the client reads it in parts.
 if size > 65536 or redis.call('HLEN', KEYS[1]) > 250 then return { standing, load } end

@@ -16,26 +16,27 @@
 local id, entry = ARGV[1], ARGV[3]
 local row, standing = run_standing(id, ARGV[2], 'stalled', 'waits', 'memo_size', 'm:' .. entry, 'memo', 'runs')
 if not row then return standing end
-local kind, stalled, before = string.match(entry, '^%l+'), tonumber(row[4] or nil), row[7]
-local lost = check_last_write(id, row[8], row[9], 8, entry == ARGV[9] and before)
+local stalled, waits, memo_size, before, memo, runs = unpack(row)
+local kind, stalls = string.match(entry, '^%l+'), tonumber(stalled or nil)
+local lost = check_last_write(id, memo, runs, 8, entry == ARGV[9] and before)
 if lost then return lost end
 local count = redis.call('HLEN', KEYS[1])
 if before and kind ~= 'cursor' then
   local count_then = string.match(before, '^%d+%-%d+%-(%d+)')
   return { standing, 1, count_then and count_then + 1 or count, now }
 end
-local advances = stalled and string.sub(before or '', #STAMP) ~= ' ' .. ARGV[4]
+local advances = stalls and string.sub(before or '', #STAMP) ~= ' ' .. ARGV[4]
 local stamp = ARGV[7] == '' and STAMP or string.format('%.0f-%s-%.0f ', now, ARGV[7], count)
-local other_bytes = (tonumber(row[6] or nil) or 0) - math.max(#(before or '') - #STAMP, 0)
+local other_bytes = (tonumber(memo_size or nil) or 0) - math.max(#(before or '') - #STAMP, 0)
 if not put_entry(id, entry, ARGV[4], stamp, other_bytes, ARGV[5]) then
   return redis.error_reply('EMQSTATE memo is full')
 end
-if kind ~= 'sent' and not row[5] then note_reached(id, entry) end
+if kind ~= 'sent' and not waits then note_reached(id, entry) end
 if ARGV[6] ~= '0' then
   redis.call('SET', KEYS[1] .. ':dependencies', ARGV[6])
   redis.call('HSETNX', KEYS[1], 'child_news', '0')
 end
 -- The job has stalled before, but has now made progress. Lower its stall counts so that those stalls do not make it
 -- dead, but keep `stalled` high enough that a job that was being run in isolation stays isolated.
-if advances then redis.call('HSET', KEYS[1], 'stalled', math.min(stalled, 2), 'stalled_alone', '0') end
+if advances then redis.call('HSET', KEYS[1], 'stalled', math.min(stalls, 2), 'stalled_alone', '0') end
 return { standing, 0, before and count or count + 1, now }

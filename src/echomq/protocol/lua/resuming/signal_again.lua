@@ -10,10 +10,11 @@
 -- @include last_write
 local signal, timeout = 'm:' .. ARGV[3], 'm:' .. ARGV[4]
 local row, standing = run_standing(ARGV[1], ARGV[2], signal, timeout, 'memo', 'runs')
-local lost = row and check_last_write(ARGV[1], row[6], row[7], 5)
+local signal_entry, timeout_entry, memo, runs = unpack(row or {})
+local lost = row and check_last_write(ARGV[1], memo, runs, 5)
 if lost then return lost end
-if row and not row[5] and string.match(row[4] or '', '^%d+ $') then
-  redis.call('HSET', KEYS[1], timeout, row[4])
+if row and not timeout_entry and string.match(signal_entry or '', '^%d+ $') then
+  redis.call('HSET', KEYS[1], timeout, signal_entry)
   redis.call('HDEL', KEYS[1], signal)
 end
 return standing

@@ -24,12 +24,13 @@ for i, id in ipairs(ARGV) do
     out[i] = { 'completed', left[i] }
   else
     local row = read_row(id, 'state', 'last_error', 'failures', 'stalled')
+    local state, last_error, failures, stalled = unpack(row or {})
     if not row then
       out[i] = { 'absent' }
-    elseif row[1] == 'dead' then
-      out[i] = { 'dead', row[2] or '', row[3] or '0', row[4] or '0' }
+    elseif state == 'dead' then
+      out[i] = { 'dead', last_error or '', failures or '0', stalled or '0' }
     else
-      out[i] = { row[1] or 'unknown' }
+      out[i] = { state or 'unknown' }
     end
   end
 end

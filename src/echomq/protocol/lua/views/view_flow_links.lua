@@ -30,8 +30,10 @@ for i = 3, #ARGV do
   if redis.call('EXISTS', key, key .. ':result', key .. ':dependencies') > 0 then
     local fields = { 'state', 'parent', 'parent_queue', 'also', 'child_news' }
     local row = read_row(id, unpack(fields)) or read_row(id .. ':info', unpack(fields)) or {}
+    local state, parent, parent_queue, also, child_news = unpack(row)
     local outstanding = redis.call('GET', key .. ':dependencies')
-    local job = { id, row[1] or 'completed', row[2] or false, row[3] or false, row[4] or false, row[5] and 1 or 0, outstanding }
+    local job = { id, state or 'completed', parent or false, parent_queue or false, also or false,
+      child_news and 1 or 0, outstanding }
     if outstanding then
       job[8], job[9], job[10] = ended(values_key(key)), ended(key .. ':failed'), ended(key .. ':unsuccessful')
     end

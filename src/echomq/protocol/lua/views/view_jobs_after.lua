@@ -22,8 +22,8 @@ local function is_below(member)
 end
 
 local function is_retrying(job_id)
-  local row = read_row(job_id, 'failures', 'recovered', 'waits')
-  return row and (tonumber(row[1] or nil) or 0) > 0 and row[1] ~= row[2] and not row[3]
+  local failures, recovered, waits = unpack(read_row(job_id, 'failures', 'recovered', 'waits') or {})
+  return (tonumber(failures or nil) or 0) > 0 and failures ~= recovered and not waits
 end
 
 local first = 0

@@ -16,8 +16,9 @@ for i, group in ipairs(ARGV) do
   local lane = lane_of(group)
   local times, oldest = head_times(lane, 5)
   local limit = redis.call('HGET', base .. 'glimit', group)
-  local said = redis.call('HMGET', rules, group, group .. ':by_code', group .. ':rate', group .. ':pause')
-  local rate = rate_in_force(group, said[3], said[1])
+  local fields = redis.call('HMGET', rules, group, group .. ':by_code', group .. ':rate', group .. ':pause')
+  local rule, by_code, operators_rate, pause = unpack(fields)
+  local rate = rate_in_force(group, operators_rate, rule)
   local rest = tonumber(redis.call('ZSCORE', base .. 'resting', group) or nil) or 0
   local opens = math.max(rest, rate and spent_until(rate) or 0)
   out[i] = {
@@ -25,10 +26,10 @@ for i, group in ipairs(ARGV) do
     redis.call('HGET', base .. 'gactive', group), limit,
     redis.call('HGET', base .. 'gweight', group), redis.call('HGET', base .. 'lanes', group),
     redis.call('SISMEMBER', base .. 'paused', group), opens > now and 0 or within_rate(rate, lane_claimable(group)),
-    opens > now and opens, rest == opens and said[4], times,
+    opens > now and opens, rest == opens and pause, times,
     rate and rate.most or false, rate and rate.period or false,
-    is_operators(limit, said[2]) and 'operator' or tonumber(limit or nil) and 'code' or false,
-    said[3] and 'operator' or rate and 'code' or false,
+    is_operators(limit, by_code) and 'operator' or tonumber(limit or nil) and 'code' or false,
+    operators_rate and 'operator' or rate and 'code' or false,
   }
 end
 return out

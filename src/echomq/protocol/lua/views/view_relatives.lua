@@ -12,11 +12,12 @@ for _, id in ipairs(ARGV) do
     id, 'state', 'last_error', 'parent', 'parent_queue', 'parent_policy', 'also', 'deleted_child', 'child_news'
   )
   if row then
+    local _, last_error, parent, parent_queue, parent_policy, also, last_deleted_child, child_news = unpack(row)
     local dead = redis.call('ZSCORE', KEYS[1], id)
     out[#out + 1] = {
-      id, dead and 1 or 0, string.sub(row[2] or '', 1, 32), row[3], row[4], row[5], row[6],
-      best_effort('HLEN', row_of(id) .. ':failed') or 0, dead and deleted_child(id, row[7], row[2]) and 1 or 0,
-      row[8] and 1 or 0,
+      id, dead and 1 or 0, string.sub(last_error or '', 1, 32), parent, parent_queue, parent_policy, also,
+      best_effort('HLEN', row_of(id) .. ':failed') or 0,
+      dead and deleted_child(id, last_deleted_child, last_error) and 1 or 0, child_news and 1 or 0,
     }
   end
 end

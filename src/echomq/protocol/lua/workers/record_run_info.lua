@@ -37,15 +37,14 @@ end
 local noted = 0
 for i = 2, #ARGV, 7 do
   local id, token, age, reason, class, step, ttl = unpack(ARGV, i, i + 6)
-  local row = read_row(id, 'attempts', 'state', 'group', 'started')
-  if row and row[1] == token and (row[2] == 'active' or row[2] == 'pending') then
-    local started = row[4]
+  local attempts, state, group, started = unpack(read_row(id, 'attempts', 'state', 'group', 'started') or {})
+  if attempts == token and (state == 'active' or state == 'pending') then
     if not started or string.match(started, '^%d+') ~= token then
       started = token .. string.format(' %.0f ', now - age) .. ARGV[1]
       if ttl == '0' or reason ~= '' then redis.call('HSET', row_of(id), 'started', started) end
     end
     if reason ~= '' then add_failed_attempt(id, token, reason, class, step) end
-    if ttl ~= '0' then keep_info(id, row[3], ttl, started) end
+    if ttl ~= '0' then keep_info(id, group, ttl, started) end
     noted = noted + 1
   end
 end

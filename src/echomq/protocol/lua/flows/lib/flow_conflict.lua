@@ -11,15 +11,16 @@ local function node_exists(id)
 end
 
 -- Whether a row's `parent` and `parent_queue` fields name this parent.
-local function child_of(row, parent, queue)
-  return row[1] == parent and (row[2] or THIS_QUEUE) == (queue == '' and THIS_QUEUE or queue)
+local function is_same_parent(stored_parent, stored_queue, parent, queue)
+  return stored_parent == parent and (stored_queue or THIS_QUEUE) == (queue == '' and THIS_QUEUE or queue)
 end
 
 local function flow_conflict(id, parent, queue, children)
   local row = row_of(id)
   if redis.call('EXISTS', row) == 0 then return nil end
   local link = read_row(id, 'parent', 'parent_queue')
-  if not link or (parent ~= '' and not child_of(link, parent, queue)) then return 'not of this flow' end
+  local belongs = link and (parent == '' or is_same_parent(link[1], link[2], parent, queue))
+  if not belongs then return 'not of this flow' end
   if children < 1 then return nil end
   local parent_keys = redis.call('EXISTS', row .. ':dependencies', row .. ':processed', row .. ':failed', row .. ':unsuccessful')
   if parent_keys == 0 then return 'not a parent' end

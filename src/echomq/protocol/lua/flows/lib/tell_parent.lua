@@ -27,8 +27,9 @@ end
 -- Return a parent's state, or nil if it is gone. A row without `:dependencies` is not a parent.
 local function parent_state(parent)
   local row = read_row(parent, 'state', 'group', 'in', 'at', 'behind')
-  if row and (row[2] or row[3] or row[4] or row[5]) then check_types('schedule') end
-  if row and redis.call('EXISTS', row_of(parent) .. ':dependencies') == 1 then return row[1] or '' end
+  local state, group, delay, due, behind = unpack(row or {})
+  if group or delay or due or behind then check_types('schedule') end
+  if row and redis.call('EXISTS', row_of(parent) .. ':dependencies') == 1 then return state or '' end
   return nil
 end
 
@@ -142,14 +143,14 @@ end
 local function check_ancestor_types(id, link, fresh)
   local seen = {}
   while link and link[1] do
-    if link[3] or link[4] then redis.call('LLEN', base .. 'flow:outbox') end
-    if link[3] then return end
+    local parent, policy, parent_queue, also = unpack(link)
+    if parent_queue or also then redis.call('LLEN', base .. 'flow:outbox') end
+    if parent_queue then return end
     seen[id] = true
-    local parent = link[1]
     local new = fresh and fresh[parent]
     local state = new and 'awaiting_children' or parent_awaiting(parent, id)
     if state then check_types('pending', 'dead') end
-    if state ~= 'awaiting_children' or link[2] == 'id' or seen[parent] then return end
+    if state ~= 'awaiting_children' or policy == 'id' or seen[parent] then return end
     id, link = parent, new or read_row(parent, 'parent', 'parent_policy', 'parent_queue', 'also')
   end
 end
@@ -180,10 +181,11 @@ local function tell_parent_dead(id, reason)
   local entry
   while true do
     local link = read_row(id, 'parent', 'parent_policy', 'parent_queue', 'also')
-    if not link or not link[1] then return entry end
-    local parent, policy = link[1], policy_of(link[2])
-    for queue, other in further_parents(link[4]) do entry = leave_death(id, queue, other, policy, reason) end
-    if link[3] then return leave_death(id, link[3], parent, policy, reason) end
+    local parent, parent_policy, parent_queue, also = unpack(link or {})
+    if not parent then return entry end
+    local policy = policy_of(parent_policy)
+    for queue, other in further_parents(also) do entry = leave_death(id, queue, other, policy, reason) end
+    if parent_queue then return leave_death(id, parent_queue, parent, policy, reason) end
     if not child_dead(parent, id, policy, reason) then return entry end
     id, reason = parent, redis.call('HGET', row_of(parent), 'last_error')
   end

@@ -24,18 +24,19 @@ end
 -- Give a waiting job the new payload. A debounced job takes the new due time, a throttled job keeps the old one, and
 -- any other job takes the earlier of the two.
 local function update_waiting(id, payload, due, max_wait, throttled)
-  local row = read_row(id, 'state', 'group', 'attempts', 'due')
-  local pending, group = row[1] == 'pending', row[2]
+  local state, group, attempts, follower_due = unpack(read_row(id, 'state', 'group', 'attempts', 'due'))
+  local pending = state == 'pending'
   check_lane_types(group)
   local awaited, wait_ends = lane_wait(group)
-  local was = awaited == id and wait_ends or tonumber(row[4] or redis.call('ZSCORE', base .. 'schedule', id) or nil) or now
+  local was = awaited == id and wait_ends
+    or tonumber(follower_due or redis.call('ZSCORE', base .. 'schedule', id) or nil) or now
   replace_payload(id, throttled and expiring_later(payload, was - due) or payload)
-  if row[4] then hold_expiry(id, payload, due) end
+  if follower_due then hold_expiry(id, payload, due) end
   -- A worker whose lease expired could still complete the job after running the old payload, so invalidate its token.
-  if pending and row[3] ~= '0' then best_effort('HINCRBY', row_of(id), 'attempts', 1) end
+  if pending and attempts ~= '0' then best_effort('HINCRBY', row_of(id), 'attempts', 1) end
   due = throttled and was or max_wait and debounced(id, due, max_wait) or math.min(due, was)
   if awaited == id then return move_lane_wait(group, id, due) end
-  if row[4] and not pending then
+  if follower_due and not pending then
     redis.call('HSET', row_of(id), 'due', ms_text(due))
     redis.call('HDEL', row_of(id), 'passed')
     if hold_follower(id) then return end

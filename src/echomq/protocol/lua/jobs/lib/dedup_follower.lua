@@ -28,16 +28,17 @@ local function hold_follower(id)
   if not own or not own[1] then return false end
   local before, due = own[1], tonumber(own[2] or nil) or now
   local row = read_row(before, 'state', 'dedup', 'reached', 'group')
-  if not row or row[1] == 'dead' then
+  local state, key, reached, group = unpack(row or {})
+  if not row or state == 'dead' then
     redis.call('HDEL', row_of(id), 'behind', 'due', 'passed')
     restart_expiry(id, math.max(due, now))
     return false
   end
   -- Included inside this block so that jobs that are not followers avoid the cost of defining these functions.
   -- @include lane_wait
-  local awaited, wait_ends = lane_wait(row[4])
-  local waits = row[1] == 'scheduled' or awaited == before
-  local takes_over = waits and not row[3] and redis.call('EXISTS', row_of(before) .. ':dependencies') == 0
+  local awaited, wait_ends = lane_wait(group)
+  local waits = state == 'scheduled' or awaited == before
+  local takes_over = waits and not reached and redis.call('EXISTS', row_of(before) .. ':dependencies') == 0
   -- Copy the follower's arguments to the job that it waits for, whose retry will then use them. The field `passed`
   -- ensures that this happens only once per send. Equal arguments count as new too, because they may refer to data that
   -- has changed.
@@ -46,10 +47,10 @@ local function hold_follower(id)
     replace_payload(before, redis.call('HGET', row_of(id), 'payload'))
     redis.call('ZADD', base .. 'schedule', 'XX', 'LT', math.max(due, now), before)
     wake_if_first(base .. 'schedule', before)
-    if awaited == before then move_lane_wait(row[4], before, math.min(due, wait_ends)) end
+    if awaited == before then move_lane_wait(group, before, math.min(due, wait_ends)) end
   end
-  local busy_until = best_effort('ZSCORE', base .. (row[1] == 'active' and 'active' or 'schedule'), before)
-  set_follower_time(id, row[2], math.max(due, tonumber(busy_until or nil) or 0, now + 5000))
+  local busy_until = best_effort('ZSCORE', base .. (state == 'active' and 'active' or 'schedule'), before)
+  set_follower_time(id, key, math.max(due, tonumber(busy_until or nil) or 0, now + 5000))
   return true
 end
 

@@ -11,14 +11,16 @@
 local function live_state(id)
   local row = read_row(id, 'state', 'cancel', 'payload', 'failures', 'last_error', 'behind', 'due', 'reached', 'expires_in')
   if not row then return nil end
-  if row[1] == 'active' then return row[2] and 'cancelling' or 'active' end
-  if row[1] == 'dead' then return nil, not row[4] and string.find(row[5] or '', '^expired: ') end
-  if row[2] then return nil end
-  if row[8] or row[1] == 'awaiting_children' then return 'active' end
-  local expiry = not (row[6] and row[9]) and tonumber(expiry_of(row[3]) or nil) -- a follower's has yet to begin
-  local due = expiry and tonumber(row[7] or redis.call('ZSCORE', base .. 'schedule', id) or nil)
-  if expiry and expiry < math.max(now, due or 0) then return nil, not row[4], row[6] end
-  return redis.call('EXISTS', row_of(id) .. ':dependencies') == 1 and 'active' or row[1] or 'pending'
+  local state, cancel_request, payload, failures, last_error, behind, follower_due, reached, expires_in = unpack(row)
+  if state == 'active' then return cancel_request and 'cancelling' or 'active' end
+  if state == 'dead' then return nil, not failures and string.find(last_error or '', '^expired: ') end
+  if cancel_request then return nil end
+  if reached or state == 'awaiting_children' then return 'active' end
+  -- A follower's time to expire has yet to begin.
+  local expiry = not (behind and expires_in) and tonumber(expiry_of(payload) or nil)
+  local due = expiry and tonumber(follower_due or redis.call('ZSCORE', base .. 'schedule', id) or nil)
+  if expiry and expiry < math.max(now, due or 0) then return nil, not failures, behind end
+  return redis.call('EXISTS', row_of(id) .. ':dependencies') == 1 and 'active' or state or 'pending'
 end
 
 -- Return the id and the live_state of the job that holds a deduplication key, or nil if the key is free.

@@ -8,15 +8,16 @@
 local function delete_job(id, reason)
   local row = row_of(id)
   if reason then tell_parent_dead(id, reason) end
-  local own = read_row(id, 'dedup', 'group', 'state')
-  if own and own[3] == 'awaiting_children' then best_effort('ZREM', base .. 'flow:parents', id) end
-  if own and own[3] == 'dead' then best_effort('ZREM', base .. 'metrics:died', id) end
-  if own and own[1] == '' then
+  local stored = read_row(id, 'dedup', 'group', 'state')
+  local dedup, group, state = unpack(stored or {})
+  if state == 'awaiting_children' then best_effort('ZREM', base .. 'flow:parents', id) end
+  if state == 'dead' then best_effort('ZREM', base .. 'metrics:died', id) end
+  if dedup == '' then
     -- @include own_id
     release_own_id(id, '0')
   end
-  if own then free_dedup_key(id, own[1]) end
-  if own and own[2] then uncount_lane_job(own[2]) end
+  if stored then free_dedup_key(id, dedup) end
+  if group then uncount_lane_job(group) end
   redis.call(
     'UNLINK', row, row .. ':logs', row .. ':lock', row .. ':dependencies', row .. ':processed', row .. ':failed',
     row .. ':unsuccessful', row .. ':output'

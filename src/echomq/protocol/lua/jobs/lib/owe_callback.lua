@@ -19,10 +19,10 @@ local function name_in_envelope(payload)
 end
 
 local function owe_callback(id, reason)
-  local row = read_row(id, 'payload', 'attempts', 'failures', 'stalled')
-  local name = row and row[1] and name_in_envelope(row[1])
+  local payload, attempts, failures, stalled = unpack(read_row(id, 'payload', 'attempts', 'failures', 'stalled') or {})
+  local name = payload and name_in_envelope(payload)
   if not name then return end
-  local payload = string.find(row[1], '"on_dead":', 1, true) and row[1] or '{"v":1,"job":' .. name .. '}'
-  local head = { id, row[2] or '0', row[3] or '0', row[4] or '0', string.format('%.0f', now), #reason, '' }
+  if not string.find(payload, '"on_dead":', 1, true) then payload = '{"v":1,"job":' .. name .. '}' end
+  local head = { id, attempts or '0', failures or '0', stalled or '0', string.format('%.0f', now), #reason, '' }
   best_effort('RPUSH', base .. 'owed', table.concat(head, '\0') .. reason .. payload)
 end

@@ -17,16 +17,17 @@ local function is_operators(limit, by_code) return limit and limit ~= 'none' and
 
 -- Update `glimit` to match the lane's fields in `lanes:rules`. Returns whether the lane is still listed in `glimit`.
 local function list_lane(group)
-  local said = redis.call('HMGET', rules, group, group .. ':by_code', group .. ':rate', group .. ':pause')
-  local stays = is_operators(redis.call('HGET', base .. 'glimit', group), said[2])
-  local sent = not stays and string.match(said[1] or '', '^[1-9]%d*')
+  local fields = redis.call('HMGET', rules, group, group .. ':by_code', group .. ':rate', group .. ':pause')
+  local rule, by_code, operators_rate, pause = unpack(fields)
+  local stays = is_operators(redis.call('HGET', base .. 'glimit', group), by_code)
+  local sent = not stays and string.match(rule or '', '^[1-9]%d*')
   if sent then
     redis.call('HSET', rules, group .. ':by_code', sent)
-  elseif said[2] then
+  elseif by_code then
     redis.call('HDEL', rules, group .. ':by_code')
   end
   if stays then return true end
-  if not (said[1] or said[3] or said[4]) then
+  if not (rule or operators_rate or pause) then
     redis.call('HDEL', base .. 'glimit', group)
     return false
   end

@@ -30,16 +30,17 @@ local function complete_batch(args, first, last, answers)
   for i = 1, n do
     local id, at, answer = ids[i], first + 4 * i - 4, nil
     local stored = not taken[id] and read_row(id, 'attempts', 'group', 'parent', 'dedup')
+    local attempts, group, parent, dedup = unpack(stored or {})
     if not stored then
       if leases[i] and not taken[id] then
         -- @include count_missing
         count_missing(redis.call('ZREM', base .. 'active', id))
       end
       answer = 0
-    elseif stored[1] ~= args[at + 1] then
+    elseif attempts ~= args[at + 1] then
       answer = 'EMQSTALE complete token mismatch'
     else
-      local row, group, parent = row_of(id), stored[2], stored[3]
+      local row = row_of(id)
       local parent_queue = parent and redis.call('HGET', row, 'parent_queue')
       local found, place = true, 'active'
       if not leases[i] then found, place = pcall(rare_paths().place_of, id, group) end
@@ -62,11 +63,11 @@ local function complete_batch(args, first, last, answers)
         to_delete[next_key], to_delete[next_key + 1], to_delete[next_key + 2] = row, row .. ':logs', row .. ':lock'
         completed = completed + 1
         parent_keys[completed] = row .. ':dependencies'
-        if stored[4] == '' then
+        if dedup == '' then
           -- @include own_id
           release_own_id(id, args[at + 3])
         end
-        if stored[4] then free_dedup_key(id, stored[4]) end
+        if dedup then free_dedup_key(id, dedup) end
         if args[at + 3] ~= '0' then
           redis.call('SET', row .. ':result', args[at + 2], 'PX', args[at + 3])
           kept_count, kept[kept_count + 1] = kept_count + 1, id

@@ -10,8 +10,8 @@
 local function hand_back(verb, id, token, set)
   local row, stale = check_token(verb, id, token, 'group', 'cancel')
   if not row then return stale end
+  local _, group, cancel_reason = unpack(row)
   if not redis.call('ZSCORE', base .. 'active', id) then return redis.error_reply('EMQSTATE ' .. verb .. ' not active') end
-  local group, cancel_reason = row[2], row[3]
   check_types(set)
   check_lane_types(group)
   if cancel_reason then check_types('dead') end

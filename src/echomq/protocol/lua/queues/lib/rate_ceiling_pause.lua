@@ -8,11 +8,12 @@ local most, period
 
 local function allowed_claims(want)
   local meta = redis.call('HMGET', base .. 'meta', 'paused', 'max', 'period_ms', 'concurrency')
-  if meta[1] then return 0, 'paused' end
+  local paused, max, period_ms, concurrency = unpack(meta)
+  if paused then return 0, 'paused' end
   local why = ''
-  local room = ceiling_room(meta[4])
+  local room = ceiling_room(concurrency)
   if room and room < want then want, why = math.max(room, 0), 'ceiling' end
-  most, period = tonumber(meta[2] or nil), tonumber(meta[3] or nil)
+  most, period = tonumber(max or nil), tonumber(period_ms or nil)
   if not most or most < 1 or not period or period < 1 or period > 2 ^ 46 or period % 1 ~= 0 then most = nil end
   if most then
     local left = most - (tonumber(redis.call('GET', base .. 'limiter') or nil) or 0)

@@ -8,9 +8,10 @@
 local function release_schedule(name, id)
   local record = base .. 'plans:' .. name
   local found = best_effort('HMGET', record, 'waits_for', 'paused', 'after_end', 'every_ms')
-  if not found or found[1] ~= id then return end
+  local waits_for, paused, after_end, every_ms = unpack(found or {})
+  if not found or waits_for ~= id then return end
   redis.call('HDEL', record, 'waits_for')
   redis.call('HSET', record, 'ended_ms', string.format('%.0f', now))
-  local due = now + (found[3] and string.match(found[4] or '', '^%d+$') or 0)
-  if not found[2] and best_effort('ZADD', base .. 'plans', 'XX', due, name) then wake_if_first(base .. 'plans', name) end
+  local due = now + (after_end and string.match(every_ms or '', '^%d+$') or 0)
+  if not paused and best_effort('ZADD', base .. 'plans', 'XX', due, name) then wake_if_first(base .. 'plans', name) end
 end

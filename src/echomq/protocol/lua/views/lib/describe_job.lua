@@ -49,18 +49,20 @@ local function describe_job(id, cap, error_cap, completed)
   local result = completed and row_of(id) .. ':result'
   local size = row and result and redis.call('STRLEN', result)
   if not row or (size == 0 and redis.call('EXISTS', result) == 0) then return { id, 'absent', '', 0 }, 0 end
-  local state, at = 'completed', ''
-  if not completed then state, at = state_of(id, row[2], row[1]) end
-  local job = { id, state, at, #(row[3] or '') }
+  local stored_state, group, payload, last_error = unpack(row) -- the first four of LISTED
+  local state, at, payload_size = 'completed', '', #(payload or '')
+  if not completed then state, at = state_of(id, group, stored_state) end
+  local job = { id, state, at, payload_size }
   for n = 2, FIRST_OPTION - 1 do
-    if row[n] then job[#job + 1], job[#job + 2] = LISTED[n], string.sub(row[n], 1, n == 4 and error_cap or cap) end
+    local most = LISTED[n] == 'last_error' and error_cap or cap
+    if row[n] then job[#job + 1], job[#job + 2] = LISTED[n], string.sub(row[n], 1, most) end
   end
-  if job[4] > tonumber(cap) then job[#job + 1], job[#job + 2] = 'payload_end', string.sub(row[3], -64) end
+  if payload_size > tonumber(cap) then job[#job + 1], job[#job + 2] = 'payload_end', string.sub(payload, -64) end
   local options = options_in(row)
   if options then job[#job + 1], job[#job + 2] = 'options', options end
   if completed and size > 0 then
     job[#job + 1], job[#job + 2] = 'result', redis.call('GETRANGE', result, 0, cap - 1)
     job[#job + 1], job[#job + 2] = 'result_bytes', tostring(size)
   end
-  return job, job[4] + math.min(#(row[4] or ''), error_cap) + math.min(size or 0, cap)
+  return job, payload_size + math.min(#(last_error or ''), error_cap) + math.min(size or 0, cap)
 end
