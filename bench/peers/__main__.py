@@ -17,7 +17,7 @@ from environments import BUILD, ROOT, MissingError, relay
 from field import Field, gathered
 from measures import Figures
 from processes import adopt, busy, worked_in_all
-from rows import DISTANT, GROUPS, LANES, LIBRARIES, ROWS, WAITING
+from rows import DISTANT, GROUPS, KILLED, LANES, LIBRARIES, ROWS, WAITING
 
 LOUD = 0.15
 """Cores that others may use before a figure is worth little."""
@@ -117,13 +117,16 @@ def compare(given: argparse.Namespace) -> None:
 
 
 def publish(field: Field, rounds: report.Rounds) -> None:
-    """Rewrite the pages if every row has been measured, with all its libraries."""
+    """Rewrite the tables whose rows have all been measured, each with all its libraries."""
     whole = {
         row: {key: seen[key] for key in ROWS[row].jobs}
         for row, seen in rounds.items()
         if seen.keys() >= ROWS[row].jobs.keys()
     }
-    if whole.keys() >= ROWS.keys():
+    if whole.keys() >= KILLED.keys():
+        pages.write_killed(field, whole)
+        print("the table of the killed worker was written to README.md, and its machine to bench/README.md")
+    if whole.keys() >= ROWS.keys() - KILLED.keys():
         pages.write(field, whole)
         print("written to docs/performance.md, bench/README.md and README.md")
 

@@ -1,4 +1,4 @@
-"""Writes the figures of a whole run into docs/performance.md, bench/README.md and README.md, between their marks,
+"""Writes the figures of a run into docs/performance.md, bench/README.md and README.md, between their marks,
 and draws docs/pictures/speed.svg.
 """
 
@@ -6,19 +6,24 @@ from __future__ import annotations
 
 import os
 import platform
+import statistics
 import textwrap
 import time
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from chart import bars
 from environments import ROOT, versions
 from field import Field
+from killing import ON_TIME_S
+from measures import Figures
 from report import Rounds, lines, median, rounded
 from rows import (
     DISTANT,
     EVERYDAY,
     FEATURES,
     IN_DJANGO,
+    KILLED,
     LANES,
     LIBRARIES,
     QUEUES,
@@ -32,6 +37,10 @@ from rows import (
 
 BEGIN = "<!-- `make bench` writes what follows -->\n"
 END = "<!-- `make bench` wrote what precedes -->\n"
+KILLED_MARKS = (
+    "<!-- `make bench ONLY=killed` writes what follows -->\n",
+    "<!-- `make bench ONLY=killed` wrote what precedes -->\n",
+)
 MANUAL_ROWS = (*REALISTIC, *DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, "start", "due", "memory", *RUNNING_COSTS)
 """The rows of docs/performance.md. The other rows go into bench/README.md."""
 HEADLINES = {
@@ -61,11 +70,39 @@ def write(field: Field, rounds: Rounds) -> None:
     replace(ROOT / "bench" / "README.md", "\n".join(details))
 
 
-def replace(page: Path, *texts: str) -> None:
+def write_killed(field: Field, rounds: Rounds) -> None:
+    """Write the table of delayed jobs after a kill, and the date, machine and versions of its run."""
+    text = [
+        f"| Delayed jobs that start within {ON_TIME_S} s of their time | {' | '.join(COLUMNS)} |",
+        "|---|--:|--:|--:|",
+    ]
+    for name, row in KILLED.items():
+        cells = {LIBRARIES[key].name: mean_and_range(seen) for key, seen in rounds[name].items()}
+        text.append(f"| {row.lines[0].title} | {' | '.join(cells[column] for column in COLUMNS)} |")
+    with_kill, control = (len(rounds[name]["ours_real"]) for name in KILLED)
+    note = (
+        f"These are means and ranges of {with_kill} rounds with a kill at a random time, and {control} without. Their"
+        f" machine: {processor()}, {os.cpu_count()} cores."
+    )
+    replace(ROOT / "README.md", "\n".join(text) + f"\n\n{textwrap.fill(note, 120)}\n", marks=KILLED_MARKS)
+    named = named_versions(field, peer_packages(rounds["one-killed"]))
+    told = textwrap.fill(f"Measured on {time.strftime('%Y-%m-%d')}: {machine(field)}; {named}.", 120)
+    replace(ROOT / "bench" / "README.md", f"{told}\n", marks=KILLED_MARKS)
+
+
+def mean_and_range(seen: Sequence[Figures]) -> str:
+    """The rounds' percentages of jobs on time. They are rounded down to a tenth, so that 100% means every job."""
+    shares = [figures["on_time"] for figures in seen]
+    mean, least, most = (int(share * 10) / 10 for share in (statistics.mean(shares), min(shares), max(shares)))
+    return f"{mean:g}%" if least == most else f"{mean:g}% ({least:g} to {most:g})"
+
+
+def replace(page: Path, *texts: str, marks: tuple[str, str] = (BEGIN, END)) -> None:
     """Put each of `texts` between the page's next pair of marks."""
-    start, *sections = page.read_text(encoding="utf-8").split(BEGIN)
-    new = (f"\n{text}\n{old[old.index(END) :]}" for text, old in zip(texts, sections, strict=True))
-    page.write_text(BEGIN.join([start, *new]), encoding="utf-8")
+    begin, end = marks
+    start, *sections = page.read_text(encoding="utf-8").split(begin)
+    new = (f"\n{text}\n{old[old.index(end) :]}" for text, old in zip(texts, sections, strict=True))
+    page.write_text(begin.join([start, *new]), encoding="utf-8")
 
 
 def queues(rounds: Rounds) -> str:
@@ -157,12 +194,9 @@ def costs(rounds: Rounds) -> str:
 
 def method(field: Field, rounds: Rounds) -> str:
     """The machine, the date and what took part."""
-    peers = {key: LIBRARIES[key].packages[0].partition("[")[0] for key in field.contestants if LIBRARIES[key].packages}
     late = median(rounds["spread"]["ours_real"], "sleeper_p99")
     ping = median([each for row in DISTANT for seen in rounds[row].values() for each in seen], "ping_ms")
-    peers["ours_django"] = "Django"
-    found = {name: versions(field.contestants[key].python)[name] for key, name in peers.items()}
-    named = ", ".join(f"{name} {version}" for name, version in found.items())
+    named = named_versions(field, peer_packages(field.contestants) | {"ours_django": "Django"})
     told = (
         f"Medians of interleaved rounds on {time.strftime('%Y-%m-%d')}: {counts(rounds)}."
         f" {machine(field)}; {named}. A PING through the relay took {ping:.2f} ms."
@@ -171,11 +205,26 @@ def method(field: Field, rounds: Rounds) -> str:
     return textwrap.fill(told, 120, break_on_hyphens=False) + "\n"
 
 
+def peer_packages(keys: Iterable[str]) -> dict[str, str]:
+    """The main package of each of these libraries except EchoMQ, by the library's key."""
+    return {key: LIBRARIES[key].packages[0].partition("[")[0] for key in keys if LIBRARIES[key].packages}
+
+
+def named_versions(field: Field, packages: dict[str, str]) -> str:
+    """Each package with its version in the environment of the contestant that has its key."""
+    found = {name: versions(field.contestants[key].python)[name] for key, name in packages.items()}
+    return ", ".join(f"{name} {version}" for name, version in found.items())
+
+
+def processor() -> str:
+    model = next(line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name"))
+    return model.partition(":")[2].strip()
+
+
 def machine(field: Field) -> str:
     """The processor, the system, the Python and the server."""
-    processor = next(line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name"))
     return (
-        f"{processor.partition(':')[2].strip()}, {os.cpu_count()} cores, Linux {platform.release().partition('-')[0]},"
+        f"{processor()}, {os.cpu_count()} cores, Linux {platform.release().partition('-')[0]},"
         f" Python {field.build}, Redis {field.version}"
     )
 

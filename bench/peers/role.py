@@ -1,7 +1,7 @@
 """One side of one library, in that library's own interpreter: its worker, or a program that sends.
 
     role.py work ADAPTER CONCURRENCY
-    role.py WAY ADAPTER COUNT FIRST [DUE [STEP]]
+    role.py WAY ADAPTER COUNT FIRST [DUE [STEP [DELAY]]]
 
 WAY is a function of `WAYS`: it sends COUNT jobs, numbered from FIRST on. The answer is one line of JSON. What a connect
 and the first send cost is in no figure.
@@ -108,6 +108,14 @@ async def spread(library: ModuleType, arguments: Sequence[str], due: float, step
     return {"ended": time.time()}
 
 
+async def delayed(library: ModuleType, arguments: Sequence[str], due: float, step: float, delay: float) -> Answer:
+    """Like `spread`, but each job is sent `delay` seconds before it is due, so the sends are spread too."""
+    for number, each in enumerate(arguments):
+        await asyncio.sleep(due + number * step - delay - time.time())
+        await result(library.enqueue_at(each, due + number * step))
+    return {"ended": time.time()}
+
+
 async def paced(library: ModuleType, arguments: Sequence[str], due: float, step: float) -> Answer:
     """One send every `step` seconds, from `due` on, with the time just before each."""
     sent = []
@@ -119,7 +127,7 @@ async def paced(library: ModuleType, arguments: Sequence[str], due: float, step:
 
 
 WAYS: dict[str, Callable[..., Coroutine[None, None, Answer]]] = {
-    way.__name__: way for way in (one_by_one, callers, bulk, fill, due, spread, paced)
+    way.__name__: way for way in (one_by_one, callers, bulk, fill, due, spread, delayed, paced)
 }
 
 

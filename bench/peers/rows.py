@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 
+import killing
 import measures
 from contestant import Contestant
 
@@ -108,6 +109,20 @@ REALISTIC = {
         MANY,
     ),
 }
+
+KILLED = {
+    name: Row(
+        partial(killing.delayed_jobs, kill=kill),
+        dict.fromkeys(("ours_real", "celery_real", "dramatiq_real"), 200),
+        (Line(title, "on_time", "%", digits=3),),
+        rounds,
+    )
+    for name, kill, title, rounds in (
+        ("one-killed", True, "After one of two workers is killed", 15),
+        ("none-killed", False, "With both workers running", 3),
+    )
+}
+"""These rows have a table of their own in README.md, which a run of only these rows writes too."""
 
 DISTANT = {
     "far": Row(
@@ -368,6 +383,6 @@ TUNED = {
 }
 
 ROWS = REALISTIC | DISTANT | WAITING | EVERYDAY | QUEUES | IN_DJANGO | RUNNING_COSTS | RESUMING | LANES | TUNED
-ROWS |= FEATURES
-GROUPS = {"features": tuple(FEATURES), "queues": ("plain", *QUEUES)}
+ROWS |= FEATURES | KILLED
+GROUPS = {"features": tuple(FEATURES), "queues": ("plain", *QUEUES), "killed": tuple(KILLED)}
 """Names for several rows at once."""

@@ -47,6 +47,13 @@ class Worker:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        self.kill()
+        self._records.unlink()
+
+    def kill(self) -> None:
+        """Send SIGKILL to the worker and to all processes that it has started. Its records stay readable."""
+        if self._process.returncode is not None:
+            return
         _, *others = family(self._process.pid)
         self._process.kill()
         self._process.wait()
@@ -55,7 +62,6 @@ class Worker:
                 os.kill(pid, signal.SIGKILL)
             with suppress(ChildProcessError):  # it is ours now, if `adopt` was called
                 os.waitpid(pid, 0)
-        self._records.unlink()
 
     @property
     def pid(self) -> int:
