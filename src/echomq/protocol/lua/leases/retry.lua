@@ -9,11 +9,13 @@
 --   for on_dead; these six optional, an empty id for none
 -- ARGV[13] -> only for a job whose lane keeps its order: the time of the job's claim, or 1 if that is unknown. The job
 --   then becomes pending at once, and its whole lane waits for the delay (protocol §6)
--- returns scheduled (attempts < max, not cancelled) or dead; EMQSTALE job gone; EMQSTALE retry token mismatch;
---   EMQSTATE retry not active; ERR arity, ERR if delay or max is not an integer; EMQKIND for a callback
+-- returns scheduled (attempts < max, not cancelled; also in an ordered lane) or dead; EMQSTALE job gone; EMQSTALE retry
+--   token mismatch; EMQSTATE retry not active; ERR arity, ERR if delay or max is not an integer; EMQKIND for a callback
 -- Each include is pasted in. key_prefix defines `base`, from KEYS[1], and every key is built from `base`.
+-- parse_number defines MAX_INTEGER, and ceiling defines wake_freed.
 -- @include check_shape
 -- @include key_prefix
+-- @include read_row
 -- @include check_token
 -- @include job_place
 -- @include check_types
@@ -48,6 +50,7 @@ local place = place_of(id, group)
 if not place then return redis.error_reply('EMQSTATE retry not active') end
 check_types('schedule', 'dead')
 check_lane_types(group)
+-- An app's worker decides by the job's failures, and passes as `max` the token for a death, or one more for a retry.
 local again, cancel_reason = (tonumber(attempts) or 0) < max, nil
 if again and cancel_request then
   again, cancel_reason = false, cancel_request
@@ -66,9 +69,9 @@ local has_parent = not again and check_parent_types(id)
 local opened = leave_place(id, group, place)
 redis.call('HSET', row_of(id), 'failures', string.format('%.0f', (tonumber(failures or nil) or 0) + 1))
 if waits then
-  -- The job is one that resumes, and this run came after a sleep, or after a wait for a signal or for children. Record
-  -- that wait as over. A run does that when it loads its memo (its recorded steps), but this run failed earlier
-  -- (protocol §15).
+  -- The job is one that resumes, and `waits` names the sleep, signal or children that it waited for before this run.
+  -- Record that wait as over. A run does that when it loads its memo (its recorded steps), but this run failed before
+  -- loading it (protocol §15).
   -- The include is inside this block so that jobs without a wait avoid the cost of defining the functions.
   -- @include memo
   close_wait(id, waits)
@@ -83,10 +86,10 @@ elseif again then
   redis.call('ZADD', base .. 'schedule', now + delay, id)
   record_failing(id, now + delay)
 else
-  -- A worker reports a job that expired before its retry as failed. Keep the previous attempt's error in the reason.
+  -- If the job's `expires` passed while it waited for a retry, keep the previous attempt's error in the reason.
   local before = string.find(ARGV[5], '^expired: ') and redis.call('HGET', row_of(id), 'last_error')
   local reason = before and ARGV[5] .. '; before that it failed with ' .. before or ARGV[5]
-  -- If no on_dead callback came with this call, move_to_dead leaves it to a worker to enqueue one.
+  -- If no on_dead callback came with this call, move_to_dead lists the job in `owed`, for a worker to enqueue one.
   move_to_dead(id, cancel_reason or reason, has_parent, (ARGV[10] or '') ~= '')
   enqueue_callback(10)
 end
@@ -96,7 +99,7 @@ if place == 'active' then wake_freed(1, opened) end
 if not again then return 'dead' end
 -- If this retry is now the earliest scheduled job, an idle worker must set its timer again.
 wake_if_first(base .. 'schedule', id)
--- The follower goes on waiting, and the retry may take over its newer arguments. When a job dies, move_to_dead
--- releases its follower instead.
+-- The follower goes on waiting, and may pass its newer arguments to this job: see dedup_follower.lua. When a job dies,
+-- move_to_dead releases its follower instead.
 if follower then hold_follower(follower) end
 return 'scheduled'
