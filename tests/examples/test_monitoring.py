@@ -213,6 +213,7 @@ def test_every_grafana_query_returns_data(start_server: Callable[..., Server], q
             work()
             wait_until(lambda: answers("echomq_run_seconds_count == 4"), what="a scrape after the second runs")
             found = {title: answers(query) for title, query in QUERIES.items()}
+            healthy = [each["value"][1] for each in answers(QUERIES["Health"].replace("$queue", "no such queue"))]
             choices = {}
             for variable in DASHBOARD["templating"]["list"][1:]:
                 series, label = re.fullmatch(r"label_values\((.+), (\w+)\)", filled_in(variable["query"])).groups()
@@ -223,8 +224,11 @@ def test_every_grafana_query_returns_data(start_server: Callable[..., Server], q
     assert choices == {"job": {"echomq"}, "queue": {queue, f"{queue}-blocked", ODD_QUEUE}}
     assert [title for title, series in found.items() if not series] == []
     most = {title: max(float(each["value"][1]) for each in series) for title, series in found.items()}
-    right = {"Server": 1, "Pending": 4, "Active": 0, "Scheduled": 1, "Dead": 2, "Paused queues": 0, "Claimable jobs": 3}
+    right = {"Health": 2, "Pending": 4, "Active": 0, "Scheduled": 1, "Dead": 2, "Paused queues": 0, "Claimable jobs": 3}
     assert {title: most[title] for title in right} == right
+    health = DASHBOARD["panels"][0]["fieldConfig"]["defaults"]
+    colours = {step["value"] or 0: step["color"] for step in health["thresholds"]["steps"]}
+    assert (colours, healthy) == ({0: "red", 1: "green", 2: "red"}, ["1"])
     for title in ("Oldest claimable job", "Completed jobs", "Failed attempts", "Deaths", "Mean run time"):
         assert most[title] > 0, title
     assert [each["metric"] for each in found["Mean wait"]] == [{"queue": ODD_QUEUE, "name": ODD_NAME}]
