@@ -46,6 +46,16 @@ class CliResult:
         return self.out.splitlines()
 
 
+class _Answer(io.StringIO):
+    def __init__(self, text: str, meanwhile: Callable[[], object]) -> None:
+        super().__init__(text)
+        self._meanwhile = meanwhile
+
+    def readline(self, size: int = -1) -> str:
+        self._meanwhile()
+        return super().readline(size)
+
+
 RunCli = Callable[..., CliResult]
 
 _build = program.build
@@ -71,13 +81,16 @@ def cli_server(server: Server, request: pytest.FixtureRequest) -> Server:
 
 @pytest.fixture
 def run_cli(cli_server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> RunCli:
-    """Run `echomq` with the given arguments and `answer` on stdin. No stream is a terminal."""
+    """Run `echomq` with the given arguments and `answer` on stdin. No stream is a terminal.
+
+    `meanwhile` is called while the command waits for its answer.
+    """
     monkeypatch.setenv("ECHOMQ_URL", cli_server.url)
     monkeypatch.setattr(program, "build", _command)
 
-    def run_cli(*argv: str, answer: str = "") -> CliResult:
+    def run_cli(*argv: str, answer: str = "", meanwhile: Callable[[], object] = lambda: None) -> CliResult:
         monkeypatch.setattr(sys, "argv", ["echomq", *argv])
-        monkeypatch.setattr(sys, "stdin", io.StringIO(answer))
+        monkeypatch.setattr(sys, "stdin", _Answer(answer, meanwhile))
         capsys.readouterr()
         with pytest.raises(SystemExit) as ended, patch.dict(os.environ):  # `echomq worker` sets ECHOMQ_PROCESS
             program.run()

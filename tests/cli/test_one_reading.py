@@ -34,7 +34,7 @@ def page(mq: EchoMQ, path: str, *, masked: bool = False, **query: str) -> str:
 
 
 def listed(text: str) -> set[str]:
-    return set(re.findall(r'type="checkbox" name="job" value="\S+ \S+ (\w+)"', text))
+    return set(re.findall(r'type="checkbox" name="job" value="\S+ \S+ (\w+) \d+"', text))
 
 
 def fail(shop: Any, error: str, *, attempts: int) -> str:

@@ -43,6 +43,7 @@ BREAKS = [
         "a recall ends only a decline's delay", ("recall",), r"if tonumber\(due\) ~=", "if false and 0 ~=", {"decline"}
     ),
     Break("an expiry moves with its job", ("reschedule_job",), r"expiry \+ postponed_by", "0", {"reschedule_job"}),
+    Break("run now keeps a newer wait", ("run_now",), r"attempts ~= ended_claims", "false", {"run_now"}),
     Break("promote keeps a priority", ("promote",), r"flat, 1, priorities\)", "flat, 1, {})", {"priority"}),
     Break("retry asks for the token", ("retry",), r"if row\[1\] ~= token then", "if false then", {"stale"}),
     Break(

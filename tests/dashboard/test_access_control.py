@@ -94,6 +94,11 @@ def test_cross_site_get_is_allowed_but_post_is_refused(mounted, mq):
     assert not paused(mq)
 
 
+def test_refusal_of_a_post_behind_a_proxy_that_replaces_the_host_names_that_header(mounted):
+    answer = mounted()(**pausing("mail"), headers={"Origin": "http://ops.example"})
+    assert (answer.status, b"Host header" in answer.body) == (403, True)
+
+
 def test_same_origin_post_is_allowed_also_behind_a_proxy(mounted):
     for headers in (
         {"Origin": "http://localhost"},

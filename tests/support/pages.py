@@ -22,6 +22,7 @@ class Seen(HTMLParser):
         self.hidden: dict[str, list[str]] = {}
         self.boxes: list[str] = []
         self.controls: list[list[str]] = []
+        self.button_fields: dict[int, dict[str, list[str]]] = {}
         self.inside = False
         while url:
             assert url.startswith("/q/")
@@ -38,6 +39,9 @@ class Seen(HTMLParser):
         if tag == "form":
             self.target = given.get("action", "")
         elif tag in ("a", "button"):
+            self.button_fields[len(self.controls)] = (
+                {given["name"]: [given.get("value", "")]} if "name" in given else {}
+            )
             self.controls.append([tag, given.get("href") or given.get("formaction") or self.target, ""])
             self.inside = True
         elif given.get("type") == "hidden" and self.target:
@@ -56,7 +60,8 @@ class Seen(HTMLParser):
     def press(self, text: str, **form: list[str]) -> Seen:
         found = [each for each in self.controls if each[2] == text]
         assert found, self.text
-        return Seen(self.site, found[0][1], None if found[0][0] == "a" else self.hidden | form)
+        own_field = self.button_fields[self.controls.index(found[0])]
+        return Seen(self.site, found[0][1], None if found[0][0] == "a" else self.hidden | own_field | form)
 
 
 def show(mq: EchoMQ, path: str, **options: Any) -> Seen:

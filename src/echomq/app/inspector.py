@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, Final, TypeVar
 
@@ -215,8 +215,9 @@ class Inspect:
 
         Args:
             queue: The queue to search. Default: all.
-            state: A `State`, its text, or `"retrying"`. Default: active, pending, scheduled and dead jobs. To find
-                others, ask for `"completed"`, which needs `keep_info`, or for `"awaiting_children"`.
+            state: A `State`, its text, `"retrying"`, or `"failed"`, which is dead but neither cancelled nor expired.
+                Default: active, pending, scheduled and dead jobs. To find others, ask for `"completed"`, which needs
+                `keep_info`, or for `"awaiting_children"`.
             name: A job, or its full name.
             error: A part of the type or message of the last error or its causes, but not of their source lines. Case is
                 ignored. Pass the whole `error` of a `FailureInfo` to find that group's jobs. Only then is `*` a
@@ -237,7 +238,7 @@ class Inspect:
             ```python
             from tasks import mq
 
-            found = mq.inspect.jobs("mail", state="dead", error="timeout")
+            found = mq.inspect.jobs("mail", state="failed", error="timeout")
             for job in found:
                 print(job.id, job.error)
             print(found.retry(), "run again")
@@ -250,6 +251,7 @@ class Inspect:
         lane_id, times = None if lane is None else id_of_lane(lane), time_range(since, until)
         writer, wait = ValueWriter(functions_of(self._mq)), checked_wait("waits_for", waits_for)
         query = Query(places, _names(name), error, text, lane_id, times, reverse=True, writer=writer, waits_for=wait)
+        query = replace(query, only_failed=state == "failed")
         return JobSearch(self._mq, None if queue is None else self._mq.queue_name(queue), query)
 
     def _read_queues(self, queue: str | None, read: Callable[[Sequence[str]], Plan[T]]) -> Plan[T]:
@@ -354,7 +356,9 @@ class JobSearch:
     def retry(self) -> int:
         """Run all matching dead jobs again, and return how many. The dead jobs in their flows are retried too.
 
-        Cancelled jobs count as dead. A warning is logged with the number of cancelled jobs that were retried.
+        Cancelled and expired jobs count as dead, and run at once. A warning is logged with the number of cancelled jobs
+        that were retried. To leave both out, search with `state="failed"`. The retry then also skips the flows that
+        have a cancelled, expired or deleted job, and logs how many jobs it has skipped.
         """
         self._mq.warn_on_a_loop("retry")
         return self._mq.run(self._apply("retry"))
@@ -364,7 +368,11 @@ class JobSearch:
         return await self._mq.arun(self._apply("retry"))
 
     def promote(self) -> int:
-        """Make all matching scheduled jobs due now, and return how many. That cuts a backoff short."""
+        """Make all matching scheduled jobs due now, and return how many.
+
+        That ends a backoff or a sleep, and times out a wait for a signal. A wait that has begun since the search found
+        the job is kept.
+        """
         self._mq.warn_on_a_loop("promote")
         return self._mq.run(self._apply("promote"))
 
@@ -429,8 +437,10 @@ class JobSearch:
 
     def _apply(self, action: actions.Action, reason: str = "cancelled") -> Plan[int]:
         targets = yield from actions.targets((yield from _queues(self._mq, self._queue)), self._query, action)
-        if targets.skipped:
-            _log.warning("%s", targets.skipped_note("waits_for="))
+        if action == "retry" and self._query.only_failed:
+            targets = yield from actions.only_failed(targets, self._mq.scope())
+        if note := targets.skipped_note("waits_for="):
+            _log.warning("%s", note)
         functions = functions_of(self._mq)
         outcome = yield from actions.apply(action, targets.jobs, self._mq.scope(), reason, functions=functions)
         if missed := (yield from actions.missed_note(self._query, action, targets.jobs)):

@@ -88,7 +88,7 @@ Examples:
   echomq worker tasks:mq
   echomq queues --app tasks:mq
   echomq queues --url valkey://localhost:6379/0 --watch 2
-  echomq jobs --error timeout --retry
+  echomq jobs --state failed --retry
 """
 
 

@@ -98,7 +98,8 @@ class AccessControl:
         if method != "POST":
             return refused(405, "The dashboard accepts only GET, HEAD and POST requests.", {"Allow": "GET, HEAD, POST"})
         if is_cross_origin(visitor.headers):
-            return refused(403, "Nothing was changed: the request came from another site.")
+            advice = "If it came from the dashboard itself, make your proxy pass on the Host header, with its port."
+            return refused(403, f"Nothing was changed: the request came from another site. {advice}")
         if access != "write":
             return refused(403, "Nothing was changed: this dashboard is read-only for you.")
         return None

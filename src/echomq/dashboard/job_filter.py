@@ -87,6 +87,7 @@ def job_filter(visit: Visit) -> JobFilter:
         lane_id=id_of_lane(lane) if lane else None,
         reverse=state not in ("pending", "scheduled"),
         waits_for=checked_wait("the wait", visit.param("waits_for") or None),
+        only_failed=state == "failed",
         failure=visit.param("failure"),
         times=chosen_times(visit),
         parent=visit.param("parent"),

@@ -15,6 +15,7 @@ from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Visit
 from echomq.identity.text import cut
 from echomq.identity.times import MS, format_duration
+from echomq.protocol.views.job_view import JobView
 
 T = TypeVar("T")
 
@@ -236,9 +237,9 @@ def job_button(visit: Visit, text: str, path: str, do: str, job: JobInfo) -> Htm
     return button(visit, text, job.name, path, do, job=job_key(job))
 
 
-def job_key(job: JobInfo) -> str:
-    """Return the string that identifies a job in a form: its state, queue and id."""
-    return f"{job.state.value} {job.queue} {job.id}"
+def job_key(job: JobInfo | JobView) -> str:
+    """Return the string that identifies a job in a form, as the page shows it: its state, queue, id and claims."""
+    return f"{job.state.value} {job.queue} {job.id} {job.attempts or 0}"
 
 
 def progress(job: JobInfo) -> Html:

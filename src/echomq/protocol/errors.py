@@ -357,6 +357,7 @@ def from_reply(text: str, *, verb: str, subject: str = "", token: str = "") -> S
 # The beginnings of stored errors that code matches. Scripts, workers of other releases and users' filters match them
 # too, so their text can never change.
 CANCELLED: Final = "cancelled"
+EXPIRED: Final = "expired: "
 STALLED: Final = "stalled"
 DISCARDED: Final = "discarded: "
 PROCESS_DIED: Final = "its process "
@@ -369,6 +370,11 @@ ID_TAKEN: Final = "another job took its id"
 def is_cancellation(reason: str | None) -> bool:
     """Return whether a dead job's `last_error` says that it was cancelled."""
     return reason is not None and reason.startswith(CANCELLED)
+
+
+def is_withdrawal(reason: str | None) -> bool:
+    """Return whether a dead job's `last_error` says that it was cancelled or has expired, and so has not failed."""
+    return reason is not None and reason.startswith((CANCELLED, EXPIRED))
 
 
 def as_cancellation(reason: str) -> str:

@@ -133,7 +133,7 @@ def test_unknown_state_error_suggests_the_nearest_state(run_cli: Any, shop: Any)
     result = run_cli("jobs", shop.queue, "--state", "schedule")
     assert result.code == 2
     assert result.err == "echomq: there is no state 'schedule'; nearest: 'scheduled'\n"
-    every = "'active', 'awaiting_children', 'completed', 'dead', 'lane', 'pending'"
+    every = "'active', 'awaiting_children', 'completed', 'dead', 'failed', 'lane'"
     assert run_cli("jobs", shop.queue, "--state", "xyz").err == f"echomq: there is no state 'xyz'; nearest: {every}\n"
 
 

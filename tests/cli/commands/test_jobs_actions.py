@@ -37,7 +37,7 @@ def test_retry_prompt_counts_related_flow_jobs_and_cancelled_jobs(run_cli: Any, 
     parent, child = flow(top.s(), [part.s()]).enqueue()
     child.cancel()
     asked = run_cli("jobs", "--name", "top", "--retry", answer="n\n").err
-    assert "also retries 1 more dead job in the same flows. This includes 1 cancelled job. [y/N]" in asked
+    assert "also retries 1 more dead job in the same flows. This includes 2 jobs of cancelled or expired" in asked
     reply = run_cli("jobs", "--name", "top", "--retry", "--yes", "--json").json
     assert (reply["jobs"], reply["taken_along"], reply["cancelled"]) == (1, 1, 1)
     assert "1 awaiting children" in run_cli("queues").out

@@ -26,6 +26,7 @@ from echomq.app.payload.encoding import VERSION, Envelope, name_in
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import cut
 from echomq.identity.times import utc_text
+from echomq.protocol.errors import EXPIRED
 from echomq.protocol.replies import Claimed
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken
@@ -98,7 +99,7 @@ class StartRules:
         expires_ms, clock = envelope.expires_ms, self._host.expiry_ms
         if expires_ms is None or clock is None or clock(queue) <= expires_ms:
             return None
-        return Bury(f"expired: it was not to start after {utc_text(expires_ms)}")
+        return Bury(f"{EXPIRED}it was not to start after {utc_text(expires_ms)}")
 
     def _check_hours(self, run: Run) -> Refusal | None:
         if not (hours := run.envelope.during or run.job.defaults.during) or self._host.hours_ms is None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
+from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
 import typer
@@ -33,7 +34,7 @@ from echomq.identity.times import parse_duration
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from echomq.app.inspect.changes.actions import Action, FoundJob, Outcome
+    from echomq.app.inspect.changes.actions import Action, FoundJob, Outcome, Targets
     from echomq.app.inspect.searching.search import Query, Search
     from echomq.protocol.views.job_view import JobView
     from echomq.wire import Connector
@@ -90,7 +91,8 @@ def jobs(
             "-s",
             metavar="STATE",
             help="Select only jobs in this state: active, pending, lane (pending in a lane), scheduled, dead, "
-            "awaiting_children, retrying or completed. May be repeated.",
+            "failed (dead, but neither cancelled nor expired), awaiting_children, retrying or completed. "
+            "May be repeated.",
         ),
     ] = None,
     lane: Annotated[str | None, typer.Option("--lane", metavar="LANE", help="Select only jobs in this lane.")] = None,
@@ -129,6 +131,10 @@ def jobs(
     cancel: Annotated[
         bool, typer.Option("--cancel", help="Cancel the matching jobs, except dead ones, after confirmation.")
     ] = False,
+    reason: Annotated[
+        str | None,
+        typer.Option("--reason", metavar="TEXT", help="The reason to record with --cancel. --error can find it later."),
+    ] = None,
     remove: Annotated[
         bool, typer.Option("--remove", help="Delete the matching jobs, except active ones, after confirmation.")
     ] = False,
@@ -169,9 +175,10 @@ def jobs(
     find order_id=170.
 
     --retry, --now, --cancel and --remove search all jobs, and show how many match before changing any. Retrying a job
-    also retries the dead children and parents in its flow. With --lane and no --state, --cancel and --remove affect
-    only the lane's pending jobs. If completed is the only --state, --remove deletes stored results: all of them or,
-    with a filter, those of the matching jobs that have keep_info.
+    also retries the dead children and parents in its flow. With --state failed, --retry skips the flows that have a
+    cancelled, expired or deleted job. --now never ends a wait that began after the search. With --lane and no --state,
+    --cancel and --remove affect only the lane's pending jobs. If completed is the only --state, --remove deletes stored
+    results: all of them or, with a filter, those of the matching jobs that have keep_info.
 
     Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue.
 
@@ -181,9 +188,9 @@ def jobs(
       echomq jobs mail --state scheduled -n 10
       echomq jobs --text ada@example.org
       echomq jobs --state completed --text order_id=17 --since yesterday
-      echomq jobs --state dead --since 22:00 --retry
+      echomq jobs --state failed --since 22:00 --retry
       echomq jobs mail --lane acme --payload --json
-      echomq jobs --name tasks.send --error timeout --retry
+      echomq jobs --state failed --name tasks.send --error timeout --retry
       echomq jobs --state retrying --now
       echomq jobs --waits-for signal:paid
       echomq jobs --name tasks.send --cancel
@@ -202,6 +209,10 @@ def jobs(
     action = _ACTIONS.get(flag)
     if action:
         require_yes(json=json, yes=yes)
+    if reason is not None and not cancel:
+        raise InvalidInputError("--reason can be used only with --cancel")
+    if reason is not None and not reason.strip():
+        raise InvalidInputError("nothing was changed: --reason is empty; pass a text, or omit the option")
     places = places_of(state or (["lane"] if lane is not None and (cancel or remove) else []))
     lane_id = None if lane is None else id_of_lane(lane)
     if action not in (None, "resend", "remove") and places == ("completed",):
@@ -211,6 +222,8 @@ def jobs(
     query = Query(
         places, names, error, text, lane_id, times, reverse=reverse, oldest_first=reverse, writer=writer, waits_for=wait
     )
+    if state and "failed" in state and "dead" not in state:
+        query = replace(query, only_failed=True)
     with connected(url, fence, wire, mints=send_again) as conn:
         queues = known_queues(conn, [queue] if queue else [])
         if action == "remove" and places == ("completed",):
@@ -220,7 +233,7 @@ def jobs(
             return
         if action:
             done, left = _change(
-                conn, queues, query, action, limit, lambda chosen: _describe_by_state(chosen, query), yes=yes
+                conn, queues, query, action, limit, lambda chosen: _describe_by_state(chosen, query), reason, yes=yes
             )
             if queue and lane is not None and not done.done + left:
                 find_lane(conn, queue, lane)
@@ -321,6 +334,7 @@ def _change(
     action: Action,
     limit: int | None,
     describe: Callable[[list[FoundJob]], str],
+    reason: str | None = None,
     *,
     yes: bool,
 ) -> tuple[Outcome, int]:
@@ -329,22 +343,42 @@ def _change(
     Return the outcome, and the number of matching jobs that were not changed.
     """
     from echomq.app.inspect.changes import actions
+    from echomq.app.inspect.changes.side_effects import side_effects
     from echomq.cli import output
 
-    with progress() as show:
-        targets = conn.run(actions.targets(queues, query, action, limit or sys.maxsize, show))
-    if targets.skipped:
-        output.warn(targets.skipped_note("--waits-for"))
+    targets, scope = _targets(conn, queues, query, action, limit), chosen_app.scope()
+    if note := targets.skipped_note("--waits-for"):
+        output.warn(note)
     chosen = targets.jobs
     if chosen and not yes:
-        remarks = conn.run(actions.remarks(action, chosen, chosen_app.scope()))
-        confirm(" ".join([_ACTION_TEXTS[action][0].format(describe(chosen)), *remarks]), yes=False)
-    done = conn.run(actions.apply(action, chosen, chosen_app.scope(), functions=chosen_app.functions()))
-    if len(chosen) == limit:
+        effects = conn.run(side_effects(action, chosen, scope))
+        advice = (
+            [] if effects.failed is None else ["To retry only the jobs that failed, use echomq jobs --state failed."]
+        )
+        confirm(" ".join([_ACTION_TEXTS[action][0].format(describe(chosen)), *effects.sentences, *advice]), yes=False)
+        if action == "retry" and query.only_failed:  # a job of their flows may have been cancelled during the question
+            chosen = conn.run(actions.only_failed(targets, scope)).jobs
+    done = conn.run(actions.apply(action, chosen, scope, reason or "cancelled", functions=chosen_app.functions()))
+    if len(targets.jobs) == limit:
         output.warn(f"the search stopped at --most {limit}, so more jobs may match")
     elif missed := conn.run(actions.missed_note(query, action, chosen)):
         output.warn(missed)
-    return done, len(chosen) - done.done
+    return done, len(targets.jobs) - done.done
+
+
+def _targets(conn: Connector, queues: Sequence[str], query: Query, action: Action, limit: int | None) -> Targets:
+    """Search for up to `limit` jobs that the action applies to."""
+    from echomq.app.inspect.changes import actions
+
+    with progress() as show:
+        found = conn.run(actions.targets(queues, query, action, limit or sys.maxsize, show))
+    if action != "retry" or not query.only_failed:
+        return found
+    failed = conn.run(actions.only_failed(found, chosen_app.scope()))
+    # Skipped jobs stay dead. If they counted towards the limit, repeating the command would never get past them.
+    if failed.in_withdrawn_flows and len(found.jobs) == limit:
+        failed = _targets(conn, queues, query, action, None)
+    return failed._replace(jobs=failed.jobs[:limit])
 
 
 def _report(
@@ -358,7 +392,7 @@ def _report(
 
 
 def _describe_by_state(chosen: list[FoundJob], query: Query) -> str:
-    states = ", ".join(f"{n:,} {state.value}" for state, n in Counter(job.state for job in chosen).items())
+    states = ", ".join(f"{n:,} {state}" for state, n in Counter(query.state_name(job.state) for job in chosen).items())
     queues = len({job.queue for job in chosen})
     where = f"queue {chosen[0].queue}" if queues == 1 else counted(queues, "queue")
     states += f", waiting for {query.waits_for!r}" if query.waits_for else ""

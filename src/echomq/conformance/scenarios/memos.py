@@ -8,7 +8,7 @@ from echomq.conformance.scenario import scenario
 from echomq.conformance.scenario_queue import FAR_MS, ScenarioQueue
 from echomq.protocol.call import Call
 from echomq.protocol.replies import Admission, Claimed
-from echomq.protocol.verbs import admin, admission, jobs, lapses, memo
+from echomq.protocol.verbs import admin, admission, jobs, lapses, memo, repairs
 from echomq.protocol.verbs.admission import Dedup
 from echomq.protocol.verbs.flows import OnDeath
 
@@ -119,6 +119,23 @@ def _suspended(scene: ScenarioQueue) -> None:
     scene.make_due(job.id)
     _expect_due(scene, "after the wait", 1)
     scene.expect("the job's memo", _load(scene, scene.claim()), {"sleep:a": b""})
+
+
+@scenario("run_now", "Run now makes a job due, unless the job is in a wait that began after the caller saw it.")
+def _run_now(scene: ScenarioQueue) -> None:
+    job = scene.active_job()
+    scene.expect("the reply for an active job", scene.run(repairs.run_now(scene.queue, job.id, 0)), False)
+    scene.run(jobs.retry(scene.queue, job.id, job.token, delay_ms=FAR_MS, max_attempts=9, error="again"))
+    scene.expect("the reply for a job that has failed since", scene.run(repairs.run_now(scene.queue, job.id, 0)), True)
+    scene.expect("the job's stored due time", int(scene.row(job.id)["due_ms"]), scene.score("schedule", job.id))
+    _expect_due(scene, "after the backoff was ended", 1)
+    _suspend(scene, scene.claim(), "signal:paid")
+    due = scene.score("schedule", job.id)
+    scene.expect("the reply for a newer wait", scene.run(repairs.run_now(scene.queue, job.id, 1)), False)
+    scene.expect("the end of the newer wait", scene.score("schedule", job.id), due)
+    scene.expect("the reply for the wait that was seen", scene.run(repairs.run_now(scene.queue, job.id, 2)), True)
+    _expect_due(scene, "after the wait was ended", 1)
+    scene.expect("the reply for a missing job", scene.run(repairs.run_now(scene.queue, scene.mint(), 0)), False)
 
 
 @scenario(

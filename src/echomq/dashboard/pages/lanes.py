@@ -132,7 +132,7 @@ def _row(
     # If a job is blocking an ordered lane, replace the Limit button with one that runs that job. Raising the limit
     # would only break the lane's order.
     if blocker is not None:
-        key = f"{blocker.state.value} {lane.queue} {blocker.id}"
+        key = page_parts.job_key(blocker)
         first = Html() if blocker.hours else page_parts.button(visit, "Run now", name, "act", "promote", job=key)
     return [
         html(

@@ -38,7 +38,7 @@
     } catch {
       if (document.getElementById("lost")) return;
       const note = Object.assign(document.createElement("p"), { id: "lost", className: "note" });
-      note.textContent = `The dashboard has not responded since ${heard.toLocaleString()}. The numbers shown are from that time.`;
+      note.textContent = `The dashboard has not responded since ${heard.toLocaleString()}. The numbers shown are from that time. If your login has ended, reload the page.`;
       document.getElementById("notes").append(note);
     }
   }
@@ -49,12 +49,21 @@
     setTimeout(tick, unfinished ? SOON_MS : EVERY_MS);
   }
 
-  // An action on very many jobs can take a minute, so its button shows that the request is under way.
-  document.addEventListener("submit", ({ target, submitter }) => {
+  // A question is sent only once, because a double click would otherwise send its jobs twice. An action on very many
+  // jobs can take a minute, so its button shows that the request is under way.
+  let answered = false;
+  document.addEventListener("submit", (event) => {
+    const { target, submitter } = event;
     if (target.method !== "post" || !submitter) return;
+    if (answered) return event.preventDefault();
+    answered = target.matches(".question");
     const mark = (on) => ["data-working", "data-keep"].forEach((name) => submitter.toggleAttribute(name, on));
     const timer = setTimeout(mark, SOON_MS, true);
-    addEventListener("pagehide", () => { clearTimeout(timer); mark(false); }, { once: true });
+    const reset = () => { clearTimeout(timer); mark(false); answered = false; };
+    addEventListener("pagehide", reset, { once: true });
+    // The reader may stop the request. Only newer browsers report that, so in others go by the key that stops it.
+    if (window.navigation) navigation.addEventListener("navigateerror", reset, { once: true });
+    else addEventListener("keydown", ({ key }) => key === "Escape" && reset());
   });
 
   // Times in the filter are entered in the reader's zone, the same zone in which they are shown.

@@ -46,6 +46,17 @@ def tracked(queue: str) -> Call[dict[str, int]]:
     return Call("survey failing", (key,), (MOST,), _failures, _VIEW_FAILING, subject=queue)
 
 
+def is_retrying(queue: str, job_id: str) -> Call[bool]:
+    """Whether the job is not dead, and has failed since it last began a wait, as in `view_jobs_after.lua`."""
+
+    def decode(reply: Reply) -> bool:
+        state, failures, recovered, waits = as_list(reply)
+        return state != b"dead" and failures not in (None, recovered) and waits is None
+
+    row, fields = keys(queue).job(job_id), ("state", "failures", "recovered", "waits")
+    return Call("survey job", (row,), fields, decode, command="HMGET", subject=job_id)
+
+
 def summary(queue: str, seen: QueueView, lanes_due_ms: Iterable[int | None]) -> Plan[FailingJobs]:
     """Count the failing jobs without scanning. `lanes_due_ms` are the earliest due times of the jobs in lanes.
 

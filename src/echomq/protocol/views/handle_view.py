@@ -83,10 +83,16 @@ def is_dead_or_cancelled(queue: str, job_id: str) -> Call[bool]:
     return Call("survey job", (keys(queue).job(job_id),), ("state", "cancel"), decode, command="HMGET", subject=job_id)
 
 
-def sleeps_or_receives(queue: str, job_id: str) -> Call[bool]:
-    """Whether the job is in a `sleep` or `receive` wait, which ends if the job is promoted (protocol §15)."""
+def sleeps_or_receives(queue: str, job_id: str, ended_claims: int | None = None) -> Call[bool]:
+    """Whether the job is in a `sleep` or `receive` wait, which ends if the job is promoted (protocol §15).
+
+    With `ended_claims`, a newer wait does not count, because `run_now.lua` keeps it.
+    """
 
     def decode(reply: Reply) -> bool:
-        return isinstance(reply, bytes) and not reply.startswith(b"gather:")
+        waits, attempts = as_list(reply)
+        is_newer = ended_claims is not None and attempts != b"%d" % ended_claims
+        return isinstance(waits, bytes) and not waits.startswith(b"gather:") and not is_newer
 
-    return Call("survey job", (keys(queue).job(job_id),), ("waits",), decode, command="HGET", subject=job_id)
+    row = keys(queue).job(job_id)
+    return Call("survey job", (row,), ("waits", "attempts"), decode, command="HMGET", subject=job_id)

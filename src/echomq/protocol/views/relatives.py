@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.composition import in_turn, one
-from echomq.protocol.errors import is_cancellation
+from echomq.protocol.errors import is_cancellation, is_withdrawal
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import as_list, text_of
 from echomq.protocol.scripts import script
@@ -29,6 +29,8 @@ class Relatives(NamedTuple):
 
     dead: bool
     cancelled: bool
+    withdrawn: bool
+    """Whether the job is dead because it was cancelled or has expired."""
     parents: tuple[Place, ...]
     """The parents that die if this job dies."""
     has_failed_children: bool
@@ -57,9 +59,9 @@ def _relatives(queue: str, reply: Reply) -> dict[Place, Relatives]:
     found: dict[Place, Relatives] = {}
     for job_id, dead, error, parent, parent_queue, policy, also, failed, lacks, gathers in map(as_list, as_list(reply)):
         parents = () if policy == b"id" else parents_in(queue, *map(text_or_none, (parent, parent_queue, also)))
-        cancelled = bool(dead) and is_cancellation(text_of(error))
+        cause = text_of(error) if dead else None
         found[queue, text_of(job_id)] = Relatives(
-            bool(dead), cancelled, parents, bool(failed), bool(lacks), bool(gathers)
+            bool(dead), is_cancellation(cause), is_withdrawal(cause), parents, bool(failed), bool(lacks), bool(gathers)
         )
     return found
 

@@ -10,19 +10,25 @@ from itertools import compress, islice
 from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
 from echomq.app.inspect.changes.dead_flows import revival
-from echomq.app.inspect.changes.send_again import can_send_again, send_again
+from echomq.app.inspect.changes.send_again import send_again
 from echomq.app.inspect.queue_names import Scope
 from echomq.app.inspect.searching.search import PLACES, SCAN, Progress, Query, Search
 from echomq.identity.text import counted
 from echomq.protocol.call import Plan
-from echomq.protocol.composition import one, together
-from echomq.protocol.errors import InvalidInputError, LockedError, Refusal, StateError, refusal_of
+from echomq.protocol.composition import together
+from echomq.protocol.errors import (
+    InvalidInputError,
+    LockedError,
+    Refusal,
+    StateError,
+    refusal_of,
+    stems_from_cancellation,
+)
 from echomq.protocol.replies import Rescheduling, State
-from echomq.protocol.verbs import admin, jobs, lanes
-from echomq.protocol.verbs.admin import Cancellation
+from echomq.protocol.verbs import admin, jobs, lanes, repairs
 from echomq.protocol.verbs.flow_notices import deliver_outbox
-from echomq.protocol.views import failing_jobs
-from echomq.protocol.views.handle_view import sleeps_or_receives
+from echomq.protocol.views import failing_jobs, job_view
+from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.relatives import Place
 
 _log: Final = logging.getLogger("echomq")
@@ -48,6 +54,19 @@ class FoundJob(NamedTuple):
     queue: str
     id: str
     state: State
+    attempts: int | None = None
+    """Its number of claims at that time. If that is known, a promotion keeps any wait that has begun since."""
+    condition: str | None = None
+    """`retrying` or a `waits_for` filter, if the job was chosen for that. It is skipped once that no longer holds."""
+
+    @property
+    def place(self) -> Place:
+        return self.queue, self.id
+
+    @property
+    def ended_claims(self) -> int | None:
+        """Its claims without the one that was still running, which may have begun a wait since."""
+        return self.attempts - 1 if self.attempts and self.state is State.ACTIVE else self.attempts
 
 
 class Targets(NamedTuple):
@@ -56,15 +75,20 @@ class Targets(NamedTuple):
     jobs: list[FoundJob]
     skipped: int = 0
     """How many jobs were left out because the search text occurs only in the name of their sleep, signal or gather."""
+    in_withdrawn_flows: int = 0
+    """How many jobs `only_failed` has left out."""
 
     def skipped_note(self, wait_filter: str) -> str:
         """Return a note about the skipped jobs, if any. `wait_filter` is the user-facing name of `waits_for`."""
-        if not self.skipped:
-            return ""
-        return (
-            f"Skipping {counted(self.skipped, 'job')} where the text matches only the name of a wait. "
-            f"To include such jobs, use {wait_filter}."
-        )
+        notes: list[str] = []
+        if self.skipped:
+            notes.append(
+                f"Skipping {counted(self.skipped, 'job')} where the text matches only the name of a wait. "
+                f"To include such jobs, use {wait_filter}."
+            )
+        if count := self.in_withdrawn_flows:
+            notes.append(f"Skipping {counted(count, 'failed job')} in flows with a cancelled, expired or deleted job.")
+        return " ".join(notes)
 
 
 class Outcome(NamedTuple):
@@ -101,11 +125,10 @@ def targets(
     allowed, why_not = _ALLOWED_PLACES[action]
     places = tuple(place for place in query.places if place in allowed)
     if not places and query.places != ("completed",):
-        state = query.places[0].replace("failing", "retrying")
-        raise InvalidInputError(f"cannot {action} {state} jobs: {why_not}")
+        raise InvalidInputError(f"cannot {action} {query.state_name(query.places[0])} jobs: {why_not}")
     search = Search(queues, replace(query, places=places), progress=progress)
-    found: dict[tuple[str, str], State] = {}
-    skipped: set[tuple[str, str]] = set()
+    found: dict[Place, FoundJob] = {}
+    skipped: set[Place] = set()
     while search.next and len(found) < most:
         for job in (yield from search.take(most - len(found), SCAN)):
             if action == "promote" and job.state is not State.SCHEDULED and job.due_ms is None:
@@ -113,8 +136,21 @@ def targets(
             if query.matches_only_by_wait(job):
                 skipped.add((job.queue, job.id))
             elif job.id.startswith("JOB") and job.created_ms is not None:
-                found[job.queue, job.id] = job.state
-    return Targets([FoundJob(queue, job_id, state) for (queue, job_id), state in found.items()], len(skipped))
+                found[job.queue, job.id] = FoundJob(job.queue, job.id, job.state, job.attempts, _condition(query, job))
+    return Targets(list(found.values()), len(skipped))
+
+
+def _condition(query: Query, job: JobView) -> str | None:
+    """Return why the query has chosen a job, unless its state was reason enough."""
+    states = ["pending" if place == "lane" else place for place in query.places]
+    return query.waits_for or ("retrying" if "failing" in states and job.state not in states else None)
+
+
+def only_failed(found: Targets, scope: Scope) -> Plan[Targets]:
+    """Leave out the jobs whose retry would run cancelled or expired work, or cannot succeed for a deleted child."""
+    effect = yield from revival([job.place for job in found.jobs], scope)
+    failed = [job for job in found.jobs if job.place in effect.failed]
+    return Targets(failed, found.skipped, len(found.jobs) - len(failed))
 
 
 def missed_note(query: Query, action: Action, chosen: Sequence[FoundJob]) -> Plan[str]:
@@ -132,28 +168,6 @@ def missed_note(query: Query, action: Action, chosen: Sequence[FoundJob]) -> Pla
     return ""
 
 
-def remarks(action: Action, chosen: Sequence[FoundJob], scope: Scope) -> Plan[list[str]]:
-    """Describe an action's side effects, as sentences to show before the confirmation prompt."""
-    if action == "promote":
-        count = sum((yield from together(one(sleeps_or_receives(job.queue, job.id)) for job in chosen)))
-        return [f"For {counted(count, 'job')}, this ends a sleep or times out a wait for a signal."] if count else []
-    if action == "resend":
-        can_resend = yield from _in_batches(can_send_again(job.queue, job.id) for job in chosen)
-        why = "because the arguments were results of child jobs or are no longer kept"
-        return [] if all(can_resend) else [f"{counted(can_resend.count(False), 'job')} cannot be sent again, {why}."]
-    if action != "retry":
-        return []
-    found = yield from revival([(job.queue, job.id) for job in chosen], scope)
-    sentences = (
-        [f"This also retries {counted(len(found.along), 'more dead job')} in the same flows."] if found.along else []
-    )
-    if count := len(found.cancelled):
-        sentences.append(f"This includes {counted(count, 'cancelled job')}.")
-    if count := len(found.refused):
-        sentences.append(f"{counted(count, 'job')} cannot run again, because a child job was deleted.")
-    return sentences
-
-
 def apply(
     action: Action,
     chosen: Sequence[FoundJob],
@@ -169,17 +183,18 @@ def apply(
     if action in ("resend", "retry"):
         chosen = sorted(chosen)  # oldest first, for ordered lanes
     if action == "resend":
-        sent = yield from _in_batches(_resend(job, functions or {}, alone=len(chosen) == 1) for job in chosen)
+        sent = yield from in_batches(_resend(job, functions or {}, alone=len(chosen) == 1) for job in chosen)
         return Outcome(sum(sent))
     if action == "retry":
-        return (yield from _retry([(job.queue, job.id) for job in chosen], scope))
+        return (yield from _retry([job.place for job in chosen], scope))
     done = sum((yield from together(_apply(action, job, reason) for job in chosen)))
     if action == "remove":
         yield from together(map(deliver_outbox, {job.queue for job in chosen}))
     return Outcome(done)
 
 
-def _in_batches(plans: Iterator[Plan[bool]]) -> Plan[list[bool]]:
+def in_batches(plans: Iterator[Plan[bool]]) -> Plan[list[bool]]:
+    """Like `together`, for plans that each read a whole job."""
     results: list[bool] = []
     while batch := list(islice(plans, _RESEND_BATCH_SIZE)):
         results += yield from together(batch)
@@ -187,13 +202,34 @@ def _in_batches(plans: Iterator[Plan[bool]]) -> Plan[list[bool]]:
 
 
 def _apply(action: Action, job: FoundJob, reason: str) -> Plan[bool]:
+    if job.condition and not (yield from _meets_condition(job)):
+        return False
+    if action == "promote" and job.ended_claims is not None:
+        return bool((yield repairs.run_now(job.queue, job.id, job.ended_claims)))
     if action == "promote":
         return (yield from promote(job.queue, job.id))
     if action == "cancel":
-        return (yield admin.cancel_job(job.queue, job.id, reason=reason)) is not Cancellation.GONE
+        return (yield from _cancel(job, reason))
     if job.state is State.DEAD:  # delete it only if it is still dead, as it may have been retried since
         return bool((yield admin.purge_dead(job.queue, [job.id])))
     return (yield from _remove(job.queue, job.id))
+
+
+def _meets_condition(job: FoundJob) -> Plan[bool]:
+    """Read the job again. That is done by its id, because a second search could miss a job that is running."""
+    if job.condition == "retrying":
+        return bool((yield failing_jobs.is_retrying(job.queue, job.id)))
+    (seen,) = yield job_view.jobs(job.queue, [job.id])
+    return Query((), waits_for=job.condition).matches(seen)
+
+
+def _cancel(job: FoundJob, reason: str) -> Plan[bool]:
+    is_changed: bool = yield repairs.cancel(job.queue, job.id, reason)
+    if is_changed or job.state is not State.AWAITING_CHILDREN:
+        return is_changed
+    # The same action may have cancelled a child first, which has made this parent dead.
+    (seen,) = yield job_view.jobs(job.queue, [job.id])
+    return stems_from_cancellation(seen.last_error)
 
 
 def retry(queue: str, job_id: str, scope: Scope) -> Plan[bool]:

@@ -25,6 +25,10 @@ class Revival:
     along: set[Place]
     """The jobs in `levels` that were not requested, but must be retried too."""
     cancelled: set[Place]
+    withdrawn: set[Place]
+    """The jobs in `levels` that were cancelled or have expired, or that belong to a flow with such a job."""
+    failed: set[Place]
+    """The requested jobs that can be retried, and are not `withdrawn`."""
     refused: dict[Place, Place]
     """The requested jobs that cannot be retried, because a job that they depend on was deleted.
 
@@ -48,7 +52,9 @@ def revival(chosen: Collection[Place], scope: Scope) -> Plan[Revival]:
     order = flows.in_order([*(place for place in chosen if place not in hopeless), *sorted(reached - asked)])
     levels = [[place for place in level if place in asked or place in along] for level in order]
     cancelled = {place for place in reached if jobs[place].cancelled}
-    return Revival(levels, along, cancelled, {place: hopeless[place] for place in dead if place in hopeless})
+    withdrawn = {place for place in flows.withdrawn(reached) if jobs[place].dead}
+    refused = {place: hopeless[place] for place in dead if place in hopeless}
+    return Revival(levels, along, cancelled, withdrawn, set(dead) - withdrawn - refused.keys(), refused)
 
 
 class _Flows:
@@ -125,6 +131,18 @@ class _Flows:
             for place in level:
                 del remaining[place]
         return first + last
+
+    def withdrawn(self, places: set[Place]) -> set[Place]:
+        """Find those of `places` that were cancelled or have expired, or are linked to such a job through others."""
+        linked_to: defaultdict[Place, list[Place]] = defaultdict(list)
+        for place in places:
+            for relative in (*self.jobs[place].parents, *self._children.get(place, ())):
+                linked_to[relative].append(place)
+        found = {place for place, job in self.jobs.items() if job.withdrawn}
+        frontier = set(found)
+        while frontier := {place for relative in frontier for place in linked_to.get(relative, ())} - found:
+            found |= frontier
+        return found & places
 
     def hopeless(self) -> dict[Place, Place]:
         """Find the jobs that would wait forever if retried, because a job that they depend on was deleted.

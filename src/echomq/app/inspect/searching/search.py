@@ -24,7 +24,7 @@ from echomq.app.inspect.searching.time_range import ANY_TIME, TimeRange
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
-from echomq.protocol.errors import InvalidInputError, ServerError
+from echomq.protocol.errors import InvalidInputError, ServerError, is_withdrawal
 from echomq.protocol.replies import State
 from echomq.protocol.views import failing_jobs, job_walk, lane_view
 from echomq.protocol.views.job_view import SHORT, WHOLE, WHOLE_ERROR, Cut, JobView
@@ -43,6 +43,9 @@ They are in the order in which a job passes through them, so that a job that bec
 """
 _ROUTE: Final = (*PLACES, *_UNTRACKED)
 """Every set that a search may read in a queue, in order. A search cursor stores an index into this tuple."""
+
+_PLACE_OF: Final = {"retrying": "failing", "failed": "dead"}
+"""The sets of the two states that exist only in searches."""
 
 _DEFAULT_PLACES: Final = PLACES[: PLACES.index("awaiting_children")]
 _COMPLETED: Final = PLACES.index("completed")
@@ -71,14 +74,10 @@ def places_of(states: Collection[str]) -> tuple[str, ...]:
 
     With no states, return the default sets, which leave out completed jobs and waiting parents.
     """
-    states = ["failing" if state == "retrying" else state for state in states]
+    states = [_PLACE_OF.get(state, state) for state in states]
     for state in states:
-        if state == "failed":
-            raise InvalidInputError(
-                "there is no state 'failed': use 'dead', or 'retrying' for jobs that will run again"
-            )
         if state not in PLACES:
-            names = [place.replace("failing", "retrying") for place in PLACES]
+            names = [*(place for place in PLACES if place != "failing"), *_PLACE_OF]
             raise InvalidInputError(f"there is no state {state!r:.200}; nearest: {nearest(str(state), names)}")
     named = tuple(place for place in PLACES if place in states or (place == "lane" and "pending" in states))
     return named or _DEFAULT_PLACES
@@ -106,17 +105,24 @@ class Query:
     """Whether to read long values in full even if they are not searched."""
     waits_for: str | None = None
     """The wait that a job must be in: a kind of wait, such as `signal`, or a specific wait, such as `signal:paid`."""
+    only_failed: bool = False
+    """Whether to leave out the dead jobs that were cancelled or have expired, as the state `failed` does."""
 
     @property
     def filters(self) -> bool:
         """Whether the query filters on a job's contents, so that a search may examine many jobs to find a few."""
         has_value = (self.error, self.text, self.lane_id) != (None,) * 3
-        return has_value or bool(self.names or self.times or self.waits_for) or "failing" in self.places
+        has_state_filter = self.only_failed or "failing" in self.places
+        return has_value or has_state_filter or bool(self.names or self.times or self.waits_for)
 
     @property
     def cut(self) -> Cut:
         """How much of each job to read. The fields that are searched are read in full."""
         return WHOLE if self.whole or self.text is not None else SHORT if self.error is None else WHOLE_ERROR
+
+    def state_name(self, state: str) -> str:
+        """Return the name under which the user has asked for a state or a set."""
+        return "failed" if state == "dead" and self.only_failed else state.replace("failing", "retrying")
 
     def matches(self, job: JobView) -> bool:
         if (self.lane_id is not None and job.lane_id != self.lane_id) or (
@@ -124,6 +130,8 @@ class Query:
         ):
             return False
         if self.waits_for and self.waits_for not in (job.waits, (job.waits or "").partition(":")[0]):
+            return False
+        if self.only_failed and job.state is State.DEAD and is_withdrawal(job.last_error):
             return False
         if self.times and not self.times.has(job.time_ms, job.now_ms):
             return False
