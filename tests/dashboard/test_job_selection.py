@@ -14,7 +14,7 @@ from support.pages import Seen, dead, show
 
 @pytest.fixture
 def mq(server, queue):
-    with EchoMQ(server.url, default_queue=queue) as mq:
+    with EchoMQ(server.url, default_queue=queue, queues=[f"{queue}-other"]) as mq:
         yield mq
 
 
@@ -87,6 +87,21 @@ def test_post_in_the_form_of_0_11_ends_any_wait(mq, queue):
     post(mq, "act?do=promote&state=scheduled", count=["1"], newest=[second.id])
     burst(mq)
     assert orders.timed_out == ["by key", "by count"]
+
+
+def test_key_of_0_11_for_a_running_job_is_accepted(mq, queue):
+    job = mq.job(name="send")(lambda: None).enqueue()
+    mq.run(jobs.claim(queue))
+    assert "Nothing changed" in post(mq, "act?do=promote", job=[f"active {queue} {job.id}"]).text
+
+
+def test_action_on_all_matches_keeps_to_the_chosen_queue(mq, queue):
+    send = mq.job(name="send")(lambda: None)
+    chosen, other = send.enqueue(), send.options(queue=f"{queue}-other").enqueue()
+    question = show(mq, f"jobs?queue={queue}").press("Delete all")
+    assert ("Statepending" in question.text, "Keep it" in question.text) == (True, True)
+    question.press("Delete 1 job")
+    assert (chosen.state(), other.state()) == (State.ABSENT, State.PENDING)
 
 
 def test_job_that_is_listed_in_two_forms_is_changed_once(mq, queue):
@@ -169,6 +184,7 @@ def test_question_about_only_withdrawn_work_has_one_button(mq):
 def test_tab_failed_lists_and_retries_no_withdrawn_work(mq):
     scene, page = DeadJobs(mq), show(mq, "jobs").press("Failed")
     assert (len(page.boxes), "except those that were cancelled" in page.text) == (6, True)
+    assert "Dead 10Failed" in page.text
     assert "except those" not in show(mq, "jobs?state=dead").text
     question = page.press("Retry all")
     assert all(text in question.text for text in ("Skipping 3 failed jobs", "Statefailed"))
@@ -181,8 +197,9 @@ def test_failures_page_says_that_it_counts_cancelled_jobs_without_listing_them(m
     note = "Cancelled jobs count as dead"
     failed = dead(mq, "boom")
     assert note not in show(mq, "failures").text
-    assert note not in show(mq, "failures?error=other").text
+    for narrowed in ("error=other", "since=2090-01-01+9:00", "until=1h"):
+        assert note not in show(mq, f"failures?{narrowed}").text
     mq.job(name="send")(lambda: None).enqueue().cancel()
     assert note in show(mq, "failures").text
     mq.handle(failed).remove()
-    assert note in show(mq, "failures").text
+    assert f"No failed jobs were found. {note}" in show(mq, "failures").text

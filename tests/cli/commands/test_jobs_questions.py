@@ -6,10 +6,11 @@ import re
 
 import pytest
 
-from echomq import EchoMQ, State, flow
+from echomq import EchoMQ, State, flow, jobs
 from support.apps import burst
 from support.manual import DOCS
 from support.outage_scenes import PAID, DeadJobs, Orders
+from support.resuming_order import waiting_order
 
 
 @pytest.fixture
@@ -82,6 +83,31 @@ def test_question_for_dead_jobs_counts_withdrawn_work_and_names_the_state_failed
     assert "--state failed" not in run_cli("jobs", "--text", "single", "--retry", answer="n\n").err
 
 
+def test_state_dead_still_retries_withdrawn_work_after_its_question(run_cli, mq):
+    scene = DeadJobs(mq)
+    run_cli("jobs", "--state", "dead", "--retry", answer="y\n")
+    assert len(scene.work()) == 10
+
+
+def test_question_before_a_removal_names_the_states_and_no_effects_of_other_actions(run_cli, mq):
+    DeadJobs(mq)
+    waiting_order(mq, "sleep")
+    asked = run_cli("jobs", "--state", "failed", "--state", "scheduled", "--remove", answer="n\n").err
+    assert "(1 scheduled, 6 failed)? [y/N]" in asked
+
+
+def test_question_before_now_does_not_count_a_gather_among_the_waits_that_end(run_cli, mq):
+    waiting_order(mq, "gather")
+    assert "now? [y/N]" in run_cli("jobs", "--waits-for", "gather", "--now", answer="n\n").err
+
+
+def test_question_counts_the_jobs_that_cannot_run_again(run_cli, mq):
+    step = mq.job(name="step")(lambda: None)
+    _, child = flow(step.s(), [step.s()]).enqueue()
+    child.remove()
+    assert "1 job cannot run again" in run_cli("jobs", "--retry", answer="n\n").err
+
+
 def test_state_failed_retries_no_withdrawn_work_and_says_how_many_it_skips(run_cli, mq):
     scene = DeadJobs(mq)
     done = run_cli("jobs", "--state", "failed", "--retry", answer="y\n")
@@ -89,14 +115,17 @@ def test_state_failed_retries_no_withdrawn_work_and_says_how_many_it_skips(run_c
     assert (done.lines[-1], scene.work()) == ("3 jobs retried", DeadJobs.FAILED)
 
 
-def test_state_failed_combines_with_other_states(run_cli, mq):
-    DeadJobs(mq).send.after(hours=1).enqueue("later")
+def test_state_failed_combines_with_other_states(run_cli, mq, queue):
+    DeadJobs(mq).send.enqueue("retrying")
+    job = mq.run(jobs.claim(queue))
+    mq.run(jobs.retry(queue, job.id, job.token, delay_ms=3_600_000, max_attempts=2, error="expired: a certificate"))
 
     def count(*states):
         return len(run_cli("jobs", *(f"--state={state}" for state in states), "--json").json["jobs"])
 
     assert [count("failed"), count("failed", "dead"), count("failed", "scheduled")] == [6, 10, 7]
     assert "6 listed that match, of 10 examined" in run_cli("jobs", "--state", "failed").out
+    assert "examined" not in run_cli("jobs", "--state", "scheduled").out
     assert run_cli("jobs", "--state", "failed", "--remove", answer="y\n").lines[-1] == "6 jobs removed"
 
 

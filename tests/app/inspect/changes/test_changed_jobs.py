@@ -6,6 +6,7 @@ import pytest
 
 from echomq import EchoMQ, Snooze, State, current_job, jobs
 from echomq.app.inspect.changes import actions
+from echomq.protocol.keys import keys
 from support.apps import burst
 from support.outage_scenes import Orders
 
@@ -74,6 +75,14 @@ def test_cancelling_retrying_jobs_spares_one_that_has_recovered_and_already_left
     burst(mq)
     after_the_search(recover_and_wake)
     assert (mq.inspect.jobs(state="retrying").cancel(), job.state()) == (0, State.SCHEDULED)
+
+
+def test_cancelling_retrying_jobs_spares_a_wait_that_an_older_worker_began(mq, after_the_search, server, queue):
+    orders = Orders(mq)
+    (job,) = orders.retrying("recovers")
+    with server.client() as client:  # older workers do not write the field `recovered`
+        after_the_search(lambda: (orders.recover(job), client.execute("HDEL", keys(queue).job(job.id), "recovered")))
+        assert mq.inspect.jobs(state="retrying").cancel() == 0
 
 
 def test_removing_retrying_jobs_spares_those_that_have_died_also_if_they_were_retried_since(mq, after_the_search):
