@@ -121,6 +121,7 @@ def test_answer_spares_an_older_job_that_entered_the_state_during_the_question(m
     reminder = send.after(hours=1).enqueue()
     junk = [send.enqueue(), send.enqueue()]
     question = show(mq, "jobs?state=pending").press("Delete all")
+    assert "Keep them" in question.text
     reminder.promote()
     mq.run(jobs.promote(queue))
     assert "Deleted 2 jobs" in question.press("Delete 2 jobs").text
@@ -197,8 +198,9 @@ def test_failures_page_says_that_it_counts_cancelled_jobs_without_listing_them(m
     note = "Cancelled jobs count as dead"
     failed = dead(mq, "boom")
     assert note not in show(mq, "failures").text
-    for narrowed in ("error=other", "since=2090-01-01+9:00", "until=1h"):
-        assert note not in show(mq, f"failures?{narrowed}").text
+    for narrowed in ("error=other", "since=1ms", "until=1h"):
+        page = show(mq, f"failures?{narrowed}")
+        assert (page.status, note in page.text) == (200, False)
     mq.job(name="send")(lambda: None).enqueue().cancel()
     assert note in show(mq, "failures").text
     mq.handle(failed).remove()

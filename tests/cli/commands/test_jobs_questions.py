@@ -124,9 +124,14 @@ def test_state_failed_combines_with_other_states(run_cli, mq, queue):
         return len(run_cli("jobs", *(f"--state={state}" for state in states), "--json").json["jobs"])
 
     assert [count("failed"), count("failed", "dead"), count("failed", "scheduled")] == [6, 10, 7]
-    assert "6 listed that match, of 10 examined" in run_cli("jobs", "--state", "failed").out
-    assert "examined" not in run_cli("jobs", "--state", "scheduled").out
     assert run_cli("jobs", "--state", "failed", "--remove", answer="y\n").lines[-1] == "6 jobs removed"
+
+
+@pytest.mark.parametrize("option", ["--state=failed", "--state=retrying", "--since=1h", "--waits-for=sleep"])
+def test_listing_says_how_many_jobs_it_examined_only_if_it_filters(run_cli, shop, option):
+    shop.later()
+    assert "examined" in run_cli("jobs", option).out
+    assert "examined" not in run_cli("jobs", "--state", "scheduled").out
 
 
 def test_repeating_a_retry_with_most_gets_past_the_skipped_jobs(run_cli, mq):

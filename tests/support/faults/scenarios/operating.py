@@ -1,7 +1,11 @@
 """Scenarios for operators' actions."""
 
+import time
+
 import echomq
-from echomq import Discard, chain
+from echomq import Discard, Signal, chain, current_job
+from echomq.app.inspect.changes import actions
+from echomq.app.inspect.searching.search import Query
 from echomq.cli.queue_copy import QueueCopy
 from echomq.protocol.keys import keys
 from support.faults.scenarios import scenario
@@ -37,6 +41,27 @@ def retry_dead(world):
     is_repaired = True
     world.retry(lambda app: app.mq.inspect.jobs(state="dead").retry())
     world.expect("failure", "clean up x", "success")
+
+
+@scenario
+def run_now(world):
+    """A promotion that is repeated, or arrives late, must not end the wait that its job has begun since."""
+    paid = Signal("paid", int)
+
+    @world.job(max_attempts=1)
+    async def order() -> int | None:
+        return await current_job().areceive(paid, timeout=3_600)
+
+    world.skip_fallbacks()  # the signal is sent without faults, and so would not be repeated
+    world.start_workers(1)
+    job = world.without_faults(lambda app: app.order.after(hours=1).enqueue())
+    found = world.without_faults(lambda app: app.mq.run(actions.targets(["a"], Query(("scheduled",)), "promote")))
+    world.retry(lambda app: app.mq.run(actions.apply("promote", found.jobs, app.mq.scope())))
+    time.sleep(3)
+    world.without_faults(lambda app: app.order.handle(job.id).signal(paid, 42))
+    world.wait_for_jobs()
+    got = world.without_faults(lambda _: job.get(0))
+    world.check(got == 42, f"the job's wait ended with {got!r}")
 
 
 @scenario
