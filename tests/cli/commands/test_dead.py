@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import io
 import json
-import sys
 from collections.abc import Callable
 from typing import Any
 
@@ -83,17 +81,11 @@ def test_retry_acts_only_after_confirmation(run_cli: Any, shop: Any, dead_jobs: 
 
 @pytest.mark.parametrize("action", ["--retry", "--purge"])
 def test_job_retried_elsewhere_during_the_prompt_is_skipped(
-    action: str, run_cli: Callable[..., Any], shop: Any, dead_jobs: dict[str, str], monkeypatch: pytest.MonkeyPatch
+    action: str, run_cli: Callable[..., Any], shop: Any, dead_jobs: dict[str, str]
 ) -> None:
-    class Slow(io.StringIO):
-        def readline(self, size: int = -1, /) -> str:
-            shop.run(admin.reprocess_job(shop.queue, dead_jobs["send"]))
-            return "y\n"
-
-    monkeypatch.setattr(io, "StringIO", Slow)
-    result = run_cli("dead", shop.queue, action)
+    retry = admin.reprocess_job(shop.queue, dead_jobs["send"])
+    result = run_cli("dead", shop.queue, action, answer="y\n", meanwhile=lambda: shop.run(retry))
     assert result.code == 0, result.err
-    assert isinstance(sys.stdin, Slow)
     assert "3 dead jobs" in result.out
     assert result.out.endswith(f"; 1 skipped (no longer dead{', or a child was deleted' * (action == '--retry')})\n")
     assert shop.row(dead_jobs["send"])["state"] == "pending"

@@ -127,7 +127,7 @@ def _run_now(scene: ScenarioQueue) -> None:
     scene.expect("the reply for an active job", scene.run(repairs.run_now(scene.queue, job.id, 0)), False)
     scene.run(jobs.retry(scene.queue, job.id, job.token, delay_ms=FAR_MS, max_attempts=9, error="again"))
     scene.expect("the reply for a job that has failed since", scene.run(repairs.run_now(scene.queue, job.id, 0)), True)
-    scene.expect("the job's stored due time", int(scene.row(job.id)["due_ms"]), scene.score("schedule", job.id))
+    scene.expect("the job's stored due time", int(scene.field(job.id, "due_ms") or 0), scene.score("schedule", job.id))
     _expect_due(scene, "after the backoff was ended", 1)
     _suspend(scene, scene.claim(), "signal:paid")
     due = scene.score("schedule", job.id)
