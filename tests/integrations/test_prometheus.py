@@ -17,6 +17,7 @@ from prometheus_client.samples import Sample
 from echomq import EchoMQ, InvalidInputError, admin, jobs, mint
 from echomq.app.inspect.queues import explained
 from echomq.prometheus import Collector
+from echomq.protocol import discovery
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import history, workers
 from echomq.protocol.views import queue_view
@@ -259,12 +260,12 @@ def test_backlog_under_a_rate_needs_a_worker_from_a_minute_before_the_rate_allow
             claimed = mq.run(jobs.claim("q"))
             mq.run(jobs.complete("q", claimed.id, claimed.token))
         assert gauges(mq, "q") == (0, 0)
-        clock.set(began_ms + 3_570_000)
+        clock.move(began_ms + 3_570_000, lambda: mq.run(discovery.clock()))
         assert gauges(mq, "q") == (0, 1)
         mq.queue("q").pause()
         assert gauges(mq, "q") == (0, 0)
         mq.queue("q").resume()
-        clock.set(began_ms + 3_601_000)
+        clock.move(began_ms + 3_601_000, lambda: mq.run(discovery.clock()))
         assert gauges(mq, "q") == (16, 16)
 
 

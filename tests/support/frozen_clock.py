@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import mmap
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from support.requirements import require_compiler, require_linux
-from support.servers import Kind, Server
+from support.servers import Kind, Server, wait_until
 
 _SOURCE = Path(__file__).with_name("clock.c")
 
@@ -29,6 +30,11 @@ class FrozenClock:
     def set(self, now_ms: int) -> None:
         """Set the time, in Unix ms."""
         self._page[:] = (now_ms * 1000).to_bytes(8, "little")
+
+    def move(self, now_ms: int, server_now_ms: Callable[[], int]) -> None:
+        """Set the time of a running server, and wait until it has taken effect. Valkey caches it for a millisecond."""
+        self.set(now_ms)
+        wait_until(lambda: server_now_ms() == now_ms, what="the server's new time")
 
     def server(self, kind: Kind, **settings: Any) -> Server:
         """Return an unstarted server on this clock, configured so that jumps in time trigger no timeout."""

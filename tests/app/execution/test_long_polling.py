@@ -8,6 +8,7 @@ import pytest
 
 from echomq import EchoMQ, Snooze, State, current_job, jobs
 from echomq.app.execution import unknown_jobs
+from echomq.protocol import discovery
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs.lapses import LapseRules, recover
 from support.apps import burst
@@ -63,7 +64,7 @@ def test_snooze_keeps_the_stalls_of_a_job_with_five_crashes_within_a_day(start_s
     with EchoMQ(start_server(environment=clock.environment).url) as mq:
         job, left = mq.job(name="poll")(poll).enqueue(), []
         for number in range(5):
-            clock.set(now_ms + number * hours_apart * 3_600_000)
+            clock.move(now_ms + number * hours_apart * 3_600_000, lambda: mq.run(discovery.clock()))
             crash(job)
             burst(mq)
             left.append(row(job).get("stalled"))

@@ -20,7 +20,7 @@ from echomq.protocol import discovery
 from echomq.protocol.keys import keys
 from support.frozen_clock import FrozenClock
 from support.invariants import check_queue_invariants
-from support.servers import Server, chosen, wait_until, wire_6
+from support.servers import Server, chosen, wire_6
 from support.time_model import DAY, DURATIONS, MAX_ATTEMPTS, TICK, Limits, Model, ModelJob
 
 FIRST, LAST = map(int, os.environ.get("ECHOMQ_TEST_SEEDS", "1-6").split("-"))
@@ -54,8 +54,8 @@ class OnServerClock:
         self._mq, self._clock = mq, clock
 
     def advance(self, minutes: int) -> None:
-        self._clock.set(now_ms := self._mq.run(discovery.clock()) + minutes * MINUTE_MS)
-        wait_until(lambda: self._mq.run(discovery.clock()) == now_ms)  # the server caches its time
+        now_ms = self._mq.run(discovery.clock()) + minutes * MINUTE_MS
+        self._clock.move(now_ms, lambda: self._mq.run(discovery.clock()))
         self._mq.run(self._mq.backend.server_clock.read())
 
     def work(self, concurrency: int) -> None:

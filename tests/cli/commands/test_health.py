@@ -84,7 +84,7 @@ def test_blocked_jobs_are_reported_with_the_reason(
 ) -> None:
     shop.run(workers.beat(shop.queue, "w", b"{}"))
     result = hold(shop)
-    stopped_clock.set(shop.raw.now_ms() + 4_500)
+    stopped_clock.move(shop.raw.now_ms() + 4_500, shop.raw.now_ms)
     assert notes_of(run_cli, shop.queue).startswith(result)
     each = seen(run_cli, shop.queue)
     (held,) = each["held"]

@@ -13,7 +13,7 @@ from echomq.app.inspect.health import LATE_MS
 from echomq.prometheus import Collector
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import admin, workers
-from support.servers import Server, wait_until
+from support.servers import Server
 
 
 def raised(url: str) -> list[tuple[str, str]]:
@@ -54,8 +54,7 @@ def test_overdue_scheduled_job_sets_the_late_gauge_and_exits_4(
     run_cli: Any, shop: Any, cli_server: Server, stopped_clock: Any
 ) -> None:
     shop.later(1_000)
-    stopped_clock.set(later := shop.raw.now_ms() + 2 * LATE_MS)
-    wait_until(lambda: shop.raw.now_ms() == later)  # the server may answer once more with the time that it has cached
+    stopped_clock.move(shop.raw.now_ms() + 2 * LATE_MS, shop.raw.now_ms)
     serve(shop)
     assert (run_cli("health").code, raised(cli_server.url)) == (4, [(shop.queue, "late")])
 
