@@ -24,6 +24,9 @@ WRITE_CHECK: Final = "write check"
 SLOT_CHECK: Final = "slot check"
 """The verb of a read that asks whether a hash slot is moving. It is not retried either."""
 
+ADVISORY_READ: Final = "advisory read"
+"""The verb of a read that can only lead to a warning, which is not worth waiting for in an outage."""
+
 IDLE_S: Final = 5.0
 """After this many idle seconds, ping before the next call, because a proxy may have silently dropped the connection."""
 
@@ -60,7 +63,7 @@ def is_housekeeping(call: Call[object]) -> bool:
     """Return whether this is a keepalive, a node lease or a check. Users should not wait for its retries."""
     return (
         call is KEEPALIVE
-        or call.verb in (WRITE_CHECK, SLOT_CHECK)
+        or call.verb in (WRITE_CHECK, SLOT_CHECK, ADVISORY_READ)
         or (bool(call.keys) and call.keys[0].startswith(NODE_PREFIX))
     )
 
