@@ -21,7 +21,7 @@ from echomq import Worker, mint
 from echomq.errors import StartupError
 from support.manual import DOCS, files_of
 from support.requirements import require_linux
-from support.servers import wait_until
+from support.servers import free_port, wait_until
 from support.subprocesses import Process, python
 
 
@@ -321,6 +321,52 @@ def test_failing_worker_counts_neither_other_errors_nor_those_before_a_success(e
         exports.kinds[kind].enqueue(path)
     Worker(exports.mq, concurrency=1, burst=True).run()
     assert exports.mq.queue("default").info().dead == 28
+
+
+CALLS_A_SERVICE = """
+import os, resource
+import httpx
+
+client = httpx.AsyncClient(trust_env=False)
+
+@mq.job(name="call", max_attempts=1)
+async def call(url: str, has_files: bool, in_group: bool) -> None:
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if not has_files:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+    try:
+        if in_group:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(client.get(url))
+        else:
+            await client.get(url)
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("in_group", [False, True])
+def test_failing_worker_counts_an_http_client_without_files_but_not_its_refused_connections(
+    exports, server, tmp_path, in_group
+):
+    program, url = (tmp_path / "exports.py").read_text() + CALLS_A_SERVICE, f"http://127.0.0.1:{free_port()}"
+    call = exports.mq.remote("call")
+    refused = [call.enqueue(url, True, in_group) for _ in range(15)]
+    without_files = [call.enqueue(url, False, in_group) for _ in range(50)]
+    with closing(Process(tmp_path, program, server, "default", "--concurrency", "1")) as worker:
+        assert worker.wait() == 1
+    assert "this machine has failed ten jobs in a row" in worker.log
+    assert {job.state() for job in refused} == {"dead"}
+    errors = [job.info().error for job in without_files if job.state() == "dead"]
+    assert 10 <= len(errors) < 20
+    assert all("httpx.ConnectError" in error for error in errors)
+
+
+def test_failing_worker_survives_errors_that_cause_each_other(exports):
+    first, second = ValueError(), KeyError()
+    first.__cause__, second.__cause__ = second, first
+    assert not exports.is_machine_error(first)
 
 
 CHECKS_ITS_DISK = """

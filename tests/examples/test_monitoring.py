@@ -11,6 +11,7 @@ import subprocess
 import textwrap
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from itertools import product
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
@@ -180,6 +181,33 @@ def test_grafana_deaths_leave_out_cancelled_jobs(tmp_path: Path) -> None:
     samples = [{"labels": f'{{queue="{queue}"}}', "value": rate} for queue, rate in rates.items()]
     check = {"expr": f"round({filled_in(QUERIES['Deaths'])}, 0.5)", "eval_time": "5m", "exp_samples": samples}
     test = {"interval": "15s", "input_series": series, "promql_expr_test": [check]}
+    (tmp_path / "cases.json").write_text(json.dumps({"tests": [test]}))
+    promtool("test", "rules", tmp_path / "cases.json")
+
+
+@pytest.mark.extra
+def test_grafana_shows_a_lost_replica_in_its_first_panel_and_among_the_problems(tmp_path: Path) -> None:
+    values = {'echomq_up{job="echomq"}': "1x9", 'echomq_problem{job="echomq", queue="q", problem="stuck"}': "_x8 1"}
+    for primary, exporter in product("ab", "12"):
+        values[f'echomq_without_replica{{job="echomq", primary="{primary}", instance="{exporter}"}}'] = "_x5 1x4"
+    shown = {
+        ("Health", "4m"): {"{}": 1},
+        ("Health", "6m"): {"{}": 2},
+        ("Health", "9m"): {"{}": 2},
+        ("Problems", "4m"): {},
+        ("Problems", "6m"): {'{problem="without_replica"}': 2},
+        ("Problems", "9m"): {'{problem="without_replica"}': 2, '{problem="stuck"}': 1},
+    }
+    checks = [
+        {
+            "expr": filled_in(QUERIES[panel]),
+            "eval_time": at,
+            "exp_samples": [{"labels": labels, "value": value} for labels, value in samples.items()],
+        }
+        for (panel, at), samples in shown.items()
+    ]
+    series = [{"series": name, "values": scrapes} for name, scrapes in values.items()]
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
     (tmp_path / "cases.json").write_text(json.dumps({"tests": [test]}))
     promtool("test", "rules", tmp_path / "cases.json")
 

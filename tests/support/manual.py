@@ -38,6 +38,25 @@ def snippet(page: str, containing: str) -> str:
     return found
 
 
+def section(link: str) -> str:
+    """Return the text under the heading that a link such as `moving.md#restoring-a-snapshot` leads to."""
+    page, anchor = link.split("#")
+    sections = re.split(r"^#+ ", (DOCS / page).read_text(encoding="utf-8"), flags=re.MULTILINE)
+    [found] = [text for text in sections if text.lower().replace(" ", "-").startswith(f"{anchor}\n")]
+    return found
+
+
+def steps(link: str) -> list[str]:
+    """Return the numbered steps of a section."""
+    return re.findall(r"^\d\. (.*\n(?: .*\n|\n)*)", section(link), re.MULTILINE)
+
+
+def commands_in(text: str, program: str = "echomq", **values: str) -> list[list[str]]:
+    """Return the arguments of each command for `program` in the text, with `values` in place of those words."""
+    lines = re.findall(rf"(?:`|```sh\n +){program} ([^`\n]+)", text)
+    return [[values.get(word, word) for word in shlex.split(line)] for line in lines]
+
+
 def _save(block: str, files: dict[str, str]) -> None:
     if named := _FILE_LINE.match(block):
         files[named[1]] = f"{files[named[1]]}\n\n{block}" if named[2] else block

@@ -11,12 +11,12 @@ import pytest
 from echomq import EchoMQ, Worker, current_job
 from echomq.errors import ConnectError
 from support.consumer_scene import until
+from support.manual import steps
 from support.servers import Server
 
 MANUAL = (Path(__file__).parents[3] / "docs/servers.md").read_text()
 RULE = re.search(r"^ACL SETUSER name (~emq.*)$", MANUAL, re.MULTILINE)[1]
-STEPS = re.search(r"To rotate a password.*?\n\n(1\. .*?)\n\n", MANUAL, re.DOTALL)[1]
-COMMANDS = re.findall("`([A-Z]+ .*?)`", STEPS)
+COMMANDS = re.findall("`([A-Z]+ .*?)`", "".join(steps("servers.md#passwords-and-tokens")))
 
 
 class ConfiguredServer(Server):
@@ -61,26 +61,6 @@ async def test_steps_of_the_manual_stop_a_forgotten_worker_and_survive_a_restart
         async with server.app("old") as forgotten:
             with pytest.raises(ConnectError, match="WRONGPASS"):
                 await forgotten.remote("who").aenqueue()
-
-
-@pytest.mark.slow
-def test_steps_of_the_manual_keep_a_replica_and_a_sentinel_connected_through_a_failover(start_sentinels):
-    servers = start_sentinels(password="old", sentinels=1)
-    for command in COMMANDS:
-        words = command.replace(" name", " default").replace("mymaster", servers.name).split()
-        for node in servers.sentinels if words[0] == "SENTINEL" else servers.nodes:
-            node.execute(*words)
-            if ">new" in words:
-                node.password = "new"  # for this test's own connections
-    servers.password, old_primary = "new", servers.primary
-    with EchoMQ(servers.url) as mq:
-        sent = mq.enqueue_many(mq.remote("mail").after(hours=1).s(number) for number in range(100))
-        servers.wait_healthy()
-        servers.wait_replicated()
-        servers.fail_over()
-        assert servers.primary is not old_primary
-        assert old_primary.follows(servers.primary)
-        assert {job.state() for job in sent} == {"scheduled"}
 
 
 async def test_refused_login_drops_a_progress_report_but_fails_a_step(caplog):

@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from echomq import EchoMQ
-from support.manual import DOCS
+from support.manual import steps
 from support.requirements import each_server
 from support.servers import Kind, Server, wait_until
 
@@ -58,10 +58,7 @@ def stock(request):
 
 def follow(link: str, server: StockServer) -> None:
     """Carry out the numbered steps in the section of the manual that `link` leads to."""
-    page, anchor = link.split("#")
-    sections = re.split(r"^#+ ", (DOCS / page).read_text(encoding="utf-8"), flags=re.MULTILINE)
-    [section] = [text for text in sections if text.lower().replace(" ", "-").startswith(f"{anchor}\n")]
-    for step in re.findall(r"^\d\. (.*\n(?: .*\n|\n)*)", section, re.MULTILINE):
+    for step in steps(link):
         take_step(step, server)
 
 
