@@ -48,6 +48,20 @@ def test_single_server_is_sent_no_command(server):
         assert set(raw.calls()) <= {"config|resetstat"}
 
 
+@pytest.mark.parametrize(
+    ("info", "is_alone"),
+    [
+        (b"role:master\r\nconnected_slaves:0\r\n", True),
+        (b"role:slave\r\nconnected_slaves:0\r\n", False),
+        (b"role:master\r\n", False),
+        (b"role:master\r\nconnected_slaves:1\r\nslave0:ip=a,port=1,state=online,offset=0,lag=0\r\n", False),
+    ],
+    ids=["no replica", "a demoted primary", "a provider that hides replicas", "a provider that hides offsets"],
+)
+def test_only_a_primary_that_reports_its_replicas_can_be_alone(info, is_alone):
+    assert missing_replicas._is_alone(info) is is_alone
+
+
 @pytest.mark.slow
 class TestBehindSentinel:
     def test_replica_that_is_cut_off_is_found_until_it_is_back(self, start_sentinels):
@@ -100,6 +114,13 @@ class TestInACluster:
     def test_cluster_without_replicas_is_sound(self, start_cluster):
         assert found(start_cluster(shards=1).url) == []
 
+    def test_refused_slot_map_counts_as_sound(self, start_cluster):
+        cluster = start_cluster(shards=1)
+        with connect(url_of_user(cluster, RULE), lease_node=False) as conn:
+            url_of_user(cluster, "-cluster|slots")
+            assert conn.run(ReplicaCheck().primaries_without_replica(conn)) == []
+        assert refusals(cluster)
+
     def test_each_primary_is_named_and_a_silent_one_hides_no_other(self, start_cluster):
         cluster = start_cluster(replicas=1)
         silent = next(node for node in cluster.primaries[1:] if node is not cluster.primary_of("emq"))
@@ -115,10 +136,13 @@ class TestInACluster:
         assert set(found(cluster.url, check)) == {silent.address, other.address}
 
     def test_restarted_replica_is_found_with_the_acl_of_the_manual_and_an_older_acl_is_no_error(self, start_cluster):
-        cluster = start_cluster(shards=1, replicas=1)
-        primary, replica = cluster.nodes
-        cut_off(replica, primary, restart=True)
-        wait_until(lambda: len(primary.execute("CLUSTER", "SLOTS")[0]) == 3, what="a slot map without the replica")
+        cluster = start_cluster(replicas=1)
+        primary = cluster.nodes[0]
+        cut_off(cluster.replicas_of(primary)[0], primary, restart=True)
+        wait_until(
+            lambda: all(len(min(node.execute("CLUSTER", "SLOTS"))) == 3 for node in cluster.nodes),
+            what="slot maps without the replica",
+        )
         assert found(url_of_user(cluster, RULE)) == [primary.address]
         assert refusals(cluster) == 0
 

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from echomq import EchoMQ
+from echomq.protocol.keys import keys
 from echomq.runtime import Pump
 from support.consumer_scene import until
 
@@ -91,6 +92,15 @@ def test_no_warning_for(case, deploy, caplog):
         hourly(old).pause()
     new = deploy("new", queues=[] if case == "not the app's queue" else ["old"])
     hourly(new.options(queue="new") if case == "options(queue=)" else new).register()
+    assert warnings(caplog) == []
+
+
+@pytest.mark.leaves_unsound("a schedule's record is damaged")
+def test_unreadable_old_schedule_does_not_fail_the_registration(deploy, server, caplog):
+    deploy("old").cron("@daily", name="hourly").register()
+    with server.client() as raw:
+        assert raw.execute("DEL", keys("old").cron_record("hourly"))
+    assert hourly(deploy("new")).register().verdict == "registered"
     assert warnings(caplog) == []
 
 
