@@ -7,8 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from echomq import EchoMQ
 from echomq.app.inspect import missing_replicas
 from echomq.app.inspect.missing_replicas import ReplicaCheck
+from echomq.prometheus import Collector
 from echomq.wire import connect
 from support.manual import section
 from support.servers import wait_until
@@ -120,6 +122,13 @@ class TestInACluster:
             url_of_user(cluster, "-cluster|slots")
             assert conn.run(ReplicaCheck().primaries_without_replica(conn)) == []
         assert refusals(cluster)
+
+    def test_exporter_does_not_repeat_a_refused_command_at_each_scrape(self, start_cluster):
+        cluster = start_cluster(shards=1)
+        with EchoMQ(url_of_user(cluster, f"{RULE} -cluster|nodes")) as mq:
+            collector = Collector(mq)
+            assert [collector.collect()[0].samples[0].value for _ in range(3)] == [1, 1, 1]
+        assert refusals(cluster) == 1
 
     def test_each_primary_is_named_and_a_silent_one_hides_no_other(self, start_cluster):
         cluster = start_cluster(replicas=1)
