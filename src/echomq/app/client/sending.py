@@ -37,6 +37,7 @@ from echomq.protocol.replies import Admission, as_list
 from echomq.protocol.verbs import jobs
 from echomq.protocol.verbs.admission import Admitted, accepted, admit_many, fresh_ids, name_id, sharer_in
 from echomq.wire.calls import run_plan, run_plan_blocking
+from echomq.wire.gevent_patches import connections_need_their_thread
 from echomq.wire.replication import REMEMBER_IDS_MS
 
 T = TypeVar("T")
@@ -388,7 +389,7 @@ def _send_batches(mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent
         return
     mq.backend.connections.blocking()  # raise a connection error directly, since nothing has been sent
     while batch is not None:
-        if not batch.may_overlap:
+        if not batch.may_overlap or connections_need_their_thread():
             record(run(batch))
             batch = next(batches, None)
             continue

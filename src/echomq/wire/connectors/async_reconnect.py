@@ -525,15 +525,28 @@ class Reconnector:
 
     async def attach(self, inbox: MessageBuffer) -> None:
         """Subscribe to the buffer's channels and wait for the server to confirm."""
-        timeout = self._options.call_timeout
-        futures = [self.submit(raw("SUBSCRIBE", name), timeout) for name in self._channels.add(inbox)]
         if self._keepalive is None:
-            self._keepalive = self._loop.call_later(timeout, self._keep_alive)
+            self._keepalive = self._loop.call_later(self._options.call_timeout, self._keep_alive)
         try:
-            await asyncio.gather(*futures)
+            await self._send_for_each("SUBSCRIBE", self._channels.add(inbox))
         except BaseException:
             await self.detach(inbox)
             raise
+
+    async def _send_for_each(self, command: str, channels: tuple[bytes, ...]) -> None:
+        """Send the command even if the caller is cancelled, because all subscribers share each subscription."""
+        if not channels:
+            return
+        futures = [self.submit(raw(command, name), self._options.call_timeout) for name in channels]
+        confirmed = asyncio.gather(*futures)
+        confirmed.add_done_callback(ignore_outcome)
+        try:
+            await asyncio.wait([confirmed])
+        except BaseException:
+            if self.connection is None:  # the next connection subscribes to the channels that are needed by then
+                confirmed.cancel()
+            raise
+        confirmed.result()
 
     def _keep_alive(self) -> None:
         """Ping an idle subscribed connection, because otherwise its failure would never be detected."""
@@ -552,10 +565,8 @@ class Reconnector:
         gone = self._channels.remove(inbox)
         # The loop isn't running if Python is collecting a task that a closed or dropped loop has left behind.
         if self.connection is not None and not self.closed and self._loop.is_running():
-            timeout = self._options.call_timeout
-            for name in gone:
-                with suppress(EchoMQError):
-                    await self.submit(raw("UNSUBSCRIBE", name), timeout)
+            with suppress(EchoMQError):
+                await self._send_for_each("UNSUBSCRIBE", gone)
 
     def _resubscribe(self, name: bytes) -> None:
         subscribe = raw("SUBSCRIBE", name)

@@ -16,6 +16,7 @@ from echomq.protocol.errors import ConnectError, EchoMQError
 from echomq.wire.connector_options import RECONNECT
 from echomq.wire.connectors.blocking_connection import BlockingConnection, TurnedAwayError
 from echomq.wire.handshake import PERMANENT_ERRORS
+from echomq.wire.network_errors import SilenceError, raise_if_interruption
 from echomq.wire.resp import raw
 from echomq.wire.subscriptions import ChannelMap, Message, MessageBuffer
 
@@ -62,9 +63,10 @@ class Subscription:
                     connection = self._connection = self._subscribe()
                 for push in self._listen(connection, deadline):
                     self._channels.deliver(push)
-            except TimeoutError:
+            except SilenceError:
                 return None
-            except OSError:
+            except OSError as error:
+                raise_if_interruption(error)
                 self._connection = None
             except PERMANENT_ERRORS:
                 raise
@@ -85,7 +87,7 @@ class Subscription:
             connection.ping()
         try:
             pushes = connection.listen(min(deadline, self._ping_at))
-        except TimeoutError:
+        except SilenceError:
             if deadline <= time.monotonic():
                 raise
             return []
@@ -98,6 +100,7 @@ class Subscription:
             answers = connection.ask([raw("SUBSCRIBE", name) for name in self._channels.names()], self._timeout)
         except (TimeoutError, TurnedAwayError) as error:
             connection.close()
+            raise_if_interruption(error)
             raise ConnectError(f"{connection.target.address} did not answer SUBSCRIBE") from error
         for answer in answers:
             if isinstance(answer, EchoMQError):

@@ -1,0 +1,65 @@
+"""Raises an exception at a chosen one of the points at which CPython would run a signal handler.
+
+Those points are the start of a function, the end of a call and a backward jump. CPython skips the end of most calls of
+Python functions, so this is stricter than real signals.
+"""
+
+from __future__ import annotations
+
+import dis
+import sys
+from collections.abc import Callable
+from types import FrameType
+
+_CALLS = {code for name, code in dis.opmap.items() if name in ("CALL", "CALL_KW", "CALL_FUNCTION_EX")}
+
+
+class Interruption:
+    """Raises `error` at the point with this number. Afterwards `place` names that point, or is None if none came."""
+
+    def __init__(self, error: BaseException, number: int) -> None:
+        self.error, self.place = error, None
+        self._points_left = number
+        self._is_in_unreported_call = False
+
+    def run(self, call: Callable[[], object]) -> BaseException | None:
+        """Return the exception with which the call ends, if any."""
+        tracer, profiler = sys.gettrace(), sys.getprofile()
+        sys._getframe().f_trace_opcodes = True  # Python 3.12 reports no opcodes unless a frame asks before `settrace`
+        try:
+            sys.settrace(self._trace)
+            sys.setprofile(self._profile)
+            call()
+        except BaseException as error:
+            return error
+        finally:
+            sys.setprofile(profiler)
+            sys.settrace(tracer)
+        return None
+
+    def _reach(self, frame: FrameType, what: str) -> None:
+        if frame.f_code is not Interruption.run.__code__:
+            self._points_left -= 1
+            if self._points_left == -1:
+                self.place = f"{frame.f_code.co_qualname}, line {frame.f_lineno}: {what}"
+                raise self.error
+
+    def _profile(self, frame: FrameType, event: str, _: object) -> None:
+        self._is_in_unreported_call = False
+        if event in ("call", "return", "c_return"):
+            self._reach(frame, event)
+
+    def _trace(self, frame: FrameType, *_: object) -> Callable[..., object]:
+        """Follow a frame's opcodes, for the points that the profiler misses: jumps, and calls of built-in classes."""
+        frame.f_trace, frame.f_trace_opcodes, previous = None, True, -1
+
+        def follow(frame: FrameType, event: str, _: object) -> Callable[..., object]:
+            nonlocal previous
+            if event == "opcode":
+                was_in_call, jumped_back = self._is_in_unreported_call, frame.f_lasti < previous
+                self._is_in_unreported_call, previous = frame.f_code.co_code[frame.f_lasti] in _CALLS, frame.f_lasti
+                if was_in_call or jumped_back:
+                    self._reach(frame, "backward jump" if jumped_back else "class called")
+            return follow
+
+        return follow
