@@ -51,7 +51,7 @@ class Interruption:
 
     def _trace(self, frame: FrameType, *_: object) -> Callable[..., object]:
         """Follow a frame's opcodes, for the points that the profiler misses: jumps, and calls of built-in classes."""
-        frame.f_trace, frame.f_trace_opcodes, previous = None, True, -1
+        previous = -1
 
         def follow(frame: FrameType, event: str, _: object) -> Callable[..., object]:
             nonlocal previous
@@ -62,4 +62,5 @@ class Interruption:
                     self._reach(frame, "backward jump" if jumped_back else "class called")
             return follow
 
+        frame.f_trace, frame.f_trace_opcodes = follow, True  # in this order, for Python 3.13
         return follow
