@@ -7,14 +7,31 @@ Python functions, so this is stricter than real signals.
 from __future__ import annotations
 
 import dis
+import gc
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import count
 from types import FrameType
 
 _CALLS = {code for name, code in dis.opmap.items() if name in ("CALL", "CALL_KW", "CALL_FUNCTION_EX")}
 
 
-class Interruption:
+def interrupted_at_each_point(
+    call: Callable[[], object], error_class: type[BaseException], prepare: Callable[[], object]
+) -> Iterator[tuple[str, BaseException | None]]:
+    """Run `prepare` and `call` once for each point. Yield the point's name and the exception that ended the call."""
+    for number in count():
+        prepare()
+        interruption = _Interruption(error_class(), number)
+        raised = interruption.run(call)
+        if interruption.place is None:
+            assert number, "the call has no points"
+            assert raised is None
+            return
+        yield interruption.place, raised
+
+
+class _Interruption:
     """Raises `error` at the point with this number. Afterwards `place` names that point, or is None if none came."""
 
     def __init__(self, error: BaseException, number: int) -> None:
@@ -26,19 +43,21 @@ class Interruption:
         """Return the exception with which the call ends, if any."""
         tracer, profiler = sys.gettrace(), sys.getprofile()
         sys._getframe().f_trace_opcodes = True  # Python 3.12 reports no opcodes unless a frame asks before `settrace`
+        gc.disable()  # Python drops an exception that is raised in a finalizer
         try:
             sys.settrace(self._trace)
             sys.setprofile(self._profile)
             call()
-        except BaseException as error:
+        except BaseException as error:  # noqa: BLE001  (the caller examines it)
             return error
         finally:
             sys.setprofile(profiler)
             sys.settrace(tracer)
+            gc.enable()
         return None
 
     def _reach(self, frame: FrameType, what: str) -> None:
-        if frame.f_code is not Interruption.run.__code__:
+        if frame.f_code is not _Interruption.run.__code__:
             self._points_left -= 1
             if self._points_left == -1:
                 self.place = f"{frame.f_code.co_qualname}, line {frame.f_lineno}: {what}"

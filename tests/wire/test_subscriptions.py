@@ -208,3 +208,54 @@ def test_closing_the_connector_ends_iteration_in_another_thread(server: Server, 
     reading.join()
     with pytest.raises(DisconnectedError):
         conn.subscribe(queue)
+
+
+async def listen(conn: AsyncConnector, *channels: str) -> bytes:
+    async with conn.subscribe(*channels) as subscription:
+        return (await subscription.get()).data
+
+
+async def cancel(task: asyncio.Task, *, repeatedly: bool) -> None:
+    """Cancel a task once, or at each of its waits, as a cancel scope of anyio does."""
+    task.cancel()
+    while repeatedly and not task.done():
+        await asyncio.sleep(0)
+        task.cancel()
+    await asyncio.wait([task])
+
+
+@pytest.mark.parametrize("repeatedly", [False, True])
+async def test_subscriber_that_is_cancelled_as_it_starts_leaves_exactly_the_channels_of_the_others(
+    server: Server, queue: str, repeatedly: bool
+) -> None:
+    async with aconnect(server.url) as conn:
+        for turns in range(6):
+            shared, own = f"{queue}-shared-{turns}", f"{queue}-own-{turns}"
+            leaves = asyncio.create_task(listen(conn, shared, own))
+            stays = asyncio.create_task(listen(conn, shared))
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            await cancel(leaves, repeatedly=repeatedly)
+            await conn.execute("PING")  # the server has then seen all earlier commands
+            await conn.execute("PING")
+            assert (subscribers(server, shared), subscribers(server, own)) == (1, 0), turns
+            publish(server, shared, "news")
+            assert await stays == b"news"
+
+
+async def test_subscriber_that_gives_up_in_an_outage_leaves_exactly_the_channels_of_the_others(
+    start_server: StartServer, queue: str
+) -> None:
+    server = start_server()
+    async with aconnect(server.url, call_timeout=3600) as conn:
+        server.kill9()
+        await until(lambda: conn.wire is None)
+        leaves, stays = asyncio.create_task(listen(conn, queue, "own")), asyncio.create_task(listen(conn, queue))
+        await until(lambda: failures(conn))
+        await cancel(leaves, repeatedly=False)
+        server.start()
+        await until(lambda: subscribers(server, queue))
+        await conn.execute("PING")
+        assert subscribers(server, "own") == 0
+        publish(server, queue, "news")
+        assert await stays == b"news"

@@ -144,6 +144,22 @@ print(refusals(mq.connection(), [["default"]]))
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.slow
+def test_large_enqueue_many_does_not_stall_under_gevent_without_patched_threads(server: Server) -> None:
+    program = """
+import gevent.monkey
+gevent.monkey.patch_all(thread=False)
+from echomq import EchoMQ
+mq = EchoMQ()
+remind = mq.job(name="remind")(lambda number: None)
+remind.enqueue(0)
+mq.enqueue_many([remind.s(number) for number in range(2100)])
+print(mq.queue("default").info().pending)
+"""
+    done = python("-c", program, ECHOMQ_URL=server.url + ("&" if "?" in server.url else "?") + "call_timeout=3600")
+    assert done.stdout.split() == ["2101"], done.stderr
+
+
 async def test_results_larger_than_the_pubsub_buffer_limit_are_fetched_in_chunks(start_server) -> None:
     server: Server = start_server()
     with server.client() as client:
