@@ -222,6 +222,7 @@ async def cancel(task: asyncio.Task, *, repeatedly: bool) -> None:
         await asyncio.sleep(0)
         task.cancel()
     await asyncio.wait([task])
+    assert task.cancelled()
 
 
 @pytest.mark.parametrize("repeatedly", [False, True])

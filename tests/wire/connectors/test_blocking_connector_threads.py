@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -12,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from echomq import metrics
+from echomq import metrics, mint
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import ConnectError, DisconnectedError, EchoMQError, ServerError
 from echomq.wire import Connector, connect
@@ -127,6 +128,38 @@ def test_call_that_times_out_waiting_for_the_connection_is_not_sent(server: Serv
                 conn.run(count(queue))
             assert not refusal.value.sent
         assert conn.run(count(queue), timeout=30) == 1
+
+
+def test_fast_path_does_not_use_an_idle_connection_whose_lock_another_thread_holds(server, queue):
+    with connect(server.url, call_timeout=NEVER_S) as conn, ThreadPoolExecutor(1) as other_thread:
+        conn.admit(queue, mint(), b"")
+        with conn._connection_lock:
+            sending = other_thread.submit(conn.admit, queue, mint(), b"")
+            wait_until(lambda: conn._backlog or sending.done())
+            assert not sending.done()
+            assert conn.run(echo("sends the backlog too")) == b"sends the backlog too"
+        assert sending.result() == "admitted"
+
+
+@pytest.mark.parametrize("timeout", [None, NEVER_S, 0.01])
+def test_call_with_its_own_timeout_waits_that_long_for_the_connection_without_polling(server, queue, timeout):
+    attempts = []
+
+    def count_attempts(_, event, function):
+        if event == "c_call" and function.__qualname__ == "RLock.acquire":
+            attempts.append(function)
+
+    with (
+        connect(server.url) as conn,
+        ThreadPoolExecutor(1, initializer=sys.setprofile, initargs=[count_attempts]) as pool,
+    ):
+        with busy(server, conn, queue):
+            waiting = pool.submit(conn.run, echo("late"), timeout=timeout)
+            if timeout == 0.01:
+                assert "another thread's call has held the connection" in str(waiting.exception())
+            wait_until(lambda: len(attempts) >= 2)
+        assert timeout == 0.01 or waiting.result() == b"late"
+    assert len(attempts) == 2
 
 
 def test_interrupted_sender_fails_only_the_sent_writes_of_other_callers(server: Server, queue: str) -> None:

@@ -542,7 +542,7 @@ class Reconnector:
         confirmed.add_done_callback(ignore_outcome)
         try:
             await asyncio.wait([confirmed])
-        except BaseException:
+        except asyncio.CancelledError:
             if self.connection is None:  # the next connection subscribes to the channels that are needed by then
                 confirmed.cancel()
             raise
