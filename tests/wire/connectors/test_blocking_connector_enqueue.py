@@ -102,6 +102,8 @@ def test_admit_times_out_on_a_frozen_server(start_server: StartServer, queue: st
         with pytest.raises(DisconnectedError, match=r"enqueue JOB.*no answer within 0.2 s") as refusal:
             conn.admit(queue, mint(), b"p")
         assert refusal.value.sent
+        outage = conn._reachability
+        assert outage._failed_at - outage._since >= 0.199, "the outage began with the silence"
         server.thaw()
         assert pending(conn, queue) in (1, 2)
 

@@ -389,5 +389,6 @@ def test_close_interrupts_a_blocking_command_in_another_thread(server: Server, q
     with server.client() as client:
         wait_until(lambda: b"blocked_clients:1" in client.execute("INFO", "clients"), what="a parked client")
     conn.close()
+    assert conn._connection is None
     thread.join()
     assert len(met) == 1
