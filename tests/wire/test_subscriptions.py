@@ -260,3 +260,24 @@ async def test_subscriber_that_gives_up_in_an_outage_leaves_exactly_the_channels
         assert subscribers(server, "own") == 0
         publish(server, queue, "news")
         assert await stays == b"news"
+
+
+@pytest.mark.parametrize("is_subscribed", [False, True])
+async def test_close_does_not_wait_at_a_silent_server_for_a_cancelled_subscriber(
+    start_server: StartServer, queue: str, is_subscribed: bool
+) -> None:
+    server = start_server()
+    async with aconnect(server.url, timeout=3600, call_timeout=3600, lease_node=False) as conn:
+        if not is_subscribed:
+            server.freeze()
+        listener = asyncio.create_task(listen(conn, queue))
+        await asyncio.sleep(0)
+        if is_subscribed:
+            await conn.execute("PING")
+            server.freeze()
+        await cancel(listener, repeatedly=True)
+        closing = asyncio.create_task(conn.close())
+        try:
+            await until(closing.done, "the end of close")
+        finally:
+            server.thaw()

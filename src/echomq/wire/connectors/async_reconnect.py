@@ -20,6 +20,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
+from weakref import WeakSet
 
 from echomq.identity.text import counted
 from echomq.protocol.backoff import delay_ms
@@ -102,6 +103,8 @@ class Reconnector:
         self._last_error: EchoMQError | None = None
         self._address = "the server"
         self._channels = ChannelMap()
+        self._unawaited: WeakSet[asyncio.Future[Reply]] = WeakSet()
+        """The subscription commands of cancelled callers. They are still sent, but closing doesn't wait for them."""
         self._guard: AsyncGenerator[None, None] | None = None
         self.connection: AsyncConnection | None = None
         self.closed = False
@@ -543,6 +546,7 @@ class Reconnector:
         try:
             await asyncio.wait([confirmed])
         except asyncio.CancelledError:
+            self._unawaited.update(futures)
             if self.connection is None:  # the next connection subscribes to the channels that are needed by then
                 confirmed.cancel()
             raise
@@ -595,6 +599,7 @@ class Reconnector:
             entry.waiter
             for entry in (*connection.pipeline.held(), *self._calls())
             if entry.waiter is not None and entry.timeout is not None and not entry.waiter.done()
+            if entry.waiter not in self._unawaited
         ]
         if outstanding:
             await asyncio.wait(outstanding, timeout=self._options.timeout)
