@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dis
 import gc
+import inspect
 import sys
 from collections.abc import Callable, Iterator
 from itertools import count
@@ -65,16 +66,19 @@ class _Interruption:
 
     def _profile(self, frame: FrameType, event: str, _: object) -> None:
         self._is_in_unreported_call = False
-        if event in ("call", "return", "c_return"):
+        # Closing an unfinished generator also counts as its call and return, but runs no signal handler.
+        if event == "c_return" or (event in ("call", "return") and not frame.f_code.co_flags & inspect.CO_GENERATOR):
             self._reach(frame, event)
 
     def _trace(self, frame: FrameType, *_: object) -> Callable[..., object]:
-        """Follow a frame's opcodes, for the points that the profiler misses: jumps, and calls of built-in classes."""
+        """Follow a frame's opcodes, for the points that the profiler misses: jumps, generators and built-in classes."""
         previous = -1
 
         def follow(frame: FrameType, event: str, _: object) -> Callable[..., object]:
             nonlocal previous
             if event == "opcode":
+                if previous == -1 and frame.f_code.co_flags & inspect.CO_GENERATOR:
+                    self._reach(frame, "generator resumed")
                 was_in_call, jumped_back = self._is_in_unreported_call, frame.f_lasti < previous
                 self._is_in_unreported_call, previous = frame.f_code.co_code[frame.f_lasti] in _CALLS, frame.f_lasti
                 if was_in_call or jumped_back:

@@ -6,18 +6,31 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from echomq import EchoMQ
+from echomq import EchoMQ, chain
 from echomq.errors import DisconnectedError
 from support.interruption_points import interrupted_at_each_point
 
 
+@pytest.fixture(params=["server", "cluster"])
+def mq(request, server, queue):
+    with EchoMQ(request.getfixturevalue(request.param).url, default_queue=queue) as mq:
+        yield mq
+
+
+# A blocking plan runs as a coroutine, which may be interrupted between its creation and its start.
+@pytest.mark.filterwarnings("ignore:coroutine '(run_plan|_as_coroutine)' was never awaited")
 @pytest.mark.slow
 @pytest.mark.parametrize("error_class", [KeyboardInterrupt, TimeoutError, OSError])
-@pytest.mark.parametrize("kind", ["enqueue", "delayed send", "state"])
+@pytest.mark.parametrize("kind", ["enqueue", "delayed send", "flow", "state"])
 def test_interruption_at_any_point_leaves_later_calls_right_and_no_job_doubled(mq, kind, error_class):
     keep = mq.job(name="keep")(lambda: None)
     pending, scheduled = keep.enqueue(), keep.after(hours=1).enqueue()
-    call = {"enqueue": keep.enqueue, "delayed send": keep.after(hours=1).enqueue, "state": pending.state}[kind]
+    call = {
+        "enqueue": keep.enqueue,
+        "delayed send": keep.after(hours=1).enqueue,
+        "flow": lambda: chain(keep.s(), keep.s()).enqueue(),
+        "state": pending.state,
+    }[kind]
     counts, kinds_of_points = [], set()
 
     def stored():

@@ -47,6 +47,15 @@ async def test_warning_comes_every_ten_minutes_and_a_replica_that_returns_restar
         assert await minutes_with_warning(11) == [10]
 
 
+async def test_warning_names_the_address_of_a_primary_in_a_cluster(start_cluster, caplog):
+    cluster, watch = start_cluster(shards=1, replicas=1), ReplicaWatch()
+    await set_password(cluster, "wrong")
+    async with await aconnect(cluster.url) as conn:
+        for _ in range(11):
+            await watch.check(conn)
+    assert caplog.text.count(f"the primary {cluster.nodes[0].address} has no replica in sync") == 1
+
+
 async def test_worker_checks_at_every_sixth_step_of_its_scan_and_warns(start_sentinels, caplog, monkeypatch):
     servers, checks = start_sentinels(sentinels=1), []
     for watch in (DataWatch, ReplicaWatch):
