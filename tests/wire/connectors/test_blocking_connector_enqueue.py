@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable
 
 import pytest
@@ -111,7 +112,10 @@ def test_admit_times_out_on_a_frozen_server(start_server: StartServer, queue: st
 def test_admit_reconnects_after_its_connection_is_killed(server: Server, queue: str) -> None:
     with connect(server.url, name="gone") as conn, server.client() as client:
         conn.admit(queue, mint(), b"p")
+        replied_at = time.monotonic()
         client.execute("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
+        # `admit` doesn't check a connection that has only just replied, and a kill can be faster than that limit.
+        wait_until(lambda: time.monotonic() - replied_at > 0.001, what="an idle connection")
         assert conn.admit(queue, mint(), b"p") is Admission.ADMITTED
         assert pending(conn, queue) == 2
 
