@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import os
+import re
 import subprocess
 import sys
 import threading
@@ -274,7 +275,12 @@ def test_burst_worker_logs_job_counts_and_the_deadline_of_each_unknown_job(
     assert "1 job was run, 3 were postponed or died without running" in done.stderr
     for job in unknown:
         (line,) = (line for line in done.stderr.splitlines() if job.id in line)
-        assert line.endswith("tried again in 1000 ms, and will be dead in 300 s unless a worker has run it by then")
+        told = re.search(
+            r"tried again in (\d+) ms, and will be dead in (\S+) s unless a worker has run it by then$", line
+        )
+        assert told, line
+        assert 1_000 <= int(told[1]) <= 1_020  # the returns of postponed jobs are 20 ms apart
+        assert 290 < float(told[2]) <= 300
 
 
 @pytest.mark.slow
