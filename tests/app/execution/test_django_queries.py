@@ -37,9 +37,14 @@ def pipeline():
     connection.cursor().executemany("select pg_sleep(%s)", [(600,), (600,)])
 
 def copy():
-    slow = "select repeat('x', 100000), pg_sleep(600 * (n / 3)) from generate_series(1, 3) n"
+    # The rows exceed the socket's buffers, so the query sleeps only after the block has begun to read them.
+    slow = "select repeat('x', 5000000), pg_sleep(600 * (n / 3)) from generate_series(1, 3) n"
     with connection.cursor().copy(f"copy ({slow}) to stdout") as rows:
         list(rows)
+
+def copy_before_block():
+    with connection.cursor().copy("copy (select pg_sleep(600 * (n / 3)) from generate_series(1, 3) n) to stdout"):
+        say("the block was entered")  # not reached, because the database holds back so few rows
 
 def report(way: str):
     try:
@@ -84,7 +89,7 @@ def interrupt(tmp_path, postgres):
 @pytest.mark.parametrize(
     ("name", "pool", "ways"),
     [
-        ("times out", False, "plain atomic commit pipeline copy"),
+        ("times out", False, "plain atomic commit pipeline copy copy_before_block"),
         ("times out", True, "plain atomic"),
         ("is cancelled", False, "atomic"),
     ],
@@ -115,6 +120,23 @@ def catches_inside():
 """)
     assert interrupt(mq.remote("catches inside").enqueue()).get(0) == 0
     assert (postgres.sql("select status from report"), said_in(tmp_path)) == ([("failed:",)], [])
+
+
+def test_timeout_that_is_caught_inside_a_copy_block_leaves_the_rest_of_the_copy_to_the_block(start, interrupt, mq):
+    start("""
+@mq.job(name="reads on", **limited)
+def reads_on():
+    slow = "select repeat('x', 5000000), pg_sleep(600 * (n / 3)) from generate_series(1, 3) n"
+    with connection.cursor().copy(f"copy ({slow}) to stdout") as rows:
+        try:
+            list(rows)
+        except TimeLimitExceeded:
+            try:
+                list(rows)
+            except Exception as error:
+                return type(error).__name__
+""")
+    assert interrupt(mq.remote("reads on").enqueue()).get(0) == "QueryCanceled"
 
 
 @pytest.mark.parametrize("cancel", ["1 / 0", "time.sleep(600)", "None"], ids=["fails", "hangs", "has no effect"])

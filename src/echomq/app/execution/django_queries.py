@@ -54,11 +54,15 @@ def _request_cancel(raw: Any, until: float) -> bool:
 
 
 def _discard_results(raw: Any, until: float) -> None:
-    """Read what remains of a cancelled query. For a COPY, psycopg does so at the end of its block."""
+    """Read what remains of a cancelled query. Inside the block of a COPY, psycopg does so at its end."""
     pgconn, status = raw.pgconn, import_module("psycopg.pq").ExecStatus
+    awaits_first_reply = pgconn.is_busy()  # a COPY TO gets that reply, and enters its block, only with its first rows
     while _status_of(raw) == "ACTIVE" and time.monotonic() < until:
         pgconn.consume_input()
         if pgconn.is_busy():
             time.sleep(_POLL_S)
         elif (result := pgconn.get_result()) is not None and result.status in (status.COPY_IN, status.COPY_OUT):
-            return
+            if result.status == status.COPY_IN or not awaits_first_reply:
+                return
+            if pgconn.get_copy_data(1)[0] == 0:  # no row has arrived yet
+                time.sleep(_POLL_S)
