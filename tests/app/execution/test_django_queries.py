@@ -36,15 +36,22 @@ def commit():
 def pipeline():
     connection.cursor().executemany("select pg_sleep(%s)", [(600,), (600,)])
 
+def slow_copy(row_bytes):
+    slow = f"select repeat('x', {row_bytes}), pg_sleep(600 * (n / 3)) from generate_series(1, 3) n"
+    return connection.cursor().copy(f"copy ({slow}) to stdout")
+
 def copy():
     # The rows exceed the socket's buffers, so the query sleeps only after the block has begun to read them.
-    slow = "select repeat('x', 5000000), pg_sleep(600 * (n / 3)) from generate_series(1, 3) n"
-    with connection.cursor().copy(f"copy ({slow}) to stdout") as rows:
+    with slow_copy(5_000_000) as rows:
         list(rows)
 
 def copy_before_block():
-    with connection.cursor().copy("copy (select pg_sleep(600 * (n / 3)) from generate_series(1, 3) n) to stdout"):
+    with slow_copy(1):
         say("the block was entered")  # not reached, because the database holds back so few rows
+
+@transaction.atomic
+def atomic_copy():
+    lock_row(), copy_before_block()
 
 def report(way: str):
     try:
@@ -91,7 +98,7 @@ def interrupt(tmp_path, postgres):
     [
         ("times out", False, "plain atomic commit pipeline copy copy_before_block"),
         ("times out", True, "plain atomic"),
-        ("is cancelled", False, "atomic"),
+        ("is cancelled", False, "atomic atomic_copy"),
     ],
 )
 def test_handler_can_write_after_an_interrupted_query(start, interrupt, mq, postgres, tmp_path, name, pool, ways):
@@ -126,8 +133,7 @@ def test_timeout_that_is_caught_inside_a_copy_block_leaves_the_rest_of_the_copy_
     start("""
 @mq.job(name="reads on", **limited)
 def reads_on():
-    slow = "select repeat('x', 5000000), pg_sleep(600 * (n / 3)) from generate_series(1, 3) n"
-    with connection.cursor().copy(f"copy ({slow}) to stdout") as rows:
+    with slow_copy(5_000_000) as rows:
         try:
             list(rows)
         except TimeLimitExceeded:

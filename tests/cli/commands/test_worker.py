@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import logging
 import os
-import re
 import subprocess
 import sys
 import threading
@@ -270,17 +269,18 @@ def test_burst_worker_logs_job_counts_and_the_deadline_of_each_unknown_job(
         mq.job(name="greet")(lambda name: None).enqueue("a")
         unknown = [mq.job(name=name)(lambda: None).enqueue() for name in ("gret", "grete")]
         mq.run(jobs.enqueue(queue, mint(), b"no envelope"))
+    # Stop the clock of the delays: just before a full second, the second job's delay would be up to 20 ms longer.
+    tasks.write_text(f"""{tasks.read_text()}
+from functools import partialmethod
+from echomq.app.execution.unknown_jobs import UnknownJobs
+UnknownJobs.__init__ = partialmethod(UnknownJobs.__init__, clock=lambda: 0.0)
+""")
     done = run("worker", "tasks:mq", "--burst")
     assert done.returncode == 0, done.stderr
     assert "1 job was run, 3 were postponed or died without running" in done.stderr
     for job in unknown:
         (line,) = (line for line in done.stderr.splitlines() if job.id in line)
-        told = re.search(
-            r"tried again in (\d+) ms, and will be dead in (\S+) s unless a worker has run it by then$", line
-        )
-        assert told, line
-        assert 1_000 <= int(told[1]) <= 1_020  # the returns of postponed jobs are 20 ms apart
-        assert 290 < float(told[2]) <= 300
+        assert line.endswith("tried again in 1000 ms, and will be dead in 300 s unless a worker has run it by then")
 
 
 @pytest.mark.slow

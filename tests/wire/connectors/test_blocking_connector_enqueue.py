@@ -114,8 +114,8 @@ def test_admit_reconnects_after_its_connection_is_killed(server: Server, queue: 
         conn.admit(queue, mint(), b"p")
         replied_at = time.monotonic()
         client.execute("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
-        # `admit` doesn't check a connection that has only just replied, and a kill can be faster than that limit.
-        wait_until(lambda: time.monotonic() - replied_at > 0.001, what="an idle connection")
+        while time.monotonic() - replied_at <= 50e-6:
+            pass  # for so long after a reply, `admit` doesn't check the connection, and a kill can be faster
         assert conn.admit(queue, mint(), b"p") is Admission.ADMITTED
         assert pending(conn, queue) == 2
 
