@@ -9,7 +9,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from math import isfinite
 from types import UnionType
-from typing import Annotated, Any, Final, Protocol, Union, cast, get_args, get_origin
+from typing import Annotated, Any, Final, Protocol, TypeAlias, Union, cast, get_args, get_origin
 
 import msgspec
 
@@ -30,6 +30,8 @@ _CONTAINERS: Final[tuple[object, ...]] = (dict, list, tuple, Mapping, Sequence)
 _PLAIN: Final = (str, int, float, bool, type(None), list, tuple, dict)
 _SCALARS: Final = (str, int, float, bool, type(None))
 _BYTES: Final = (bytes, bytearray, memoryview)
+
+_OnSubclass: TypeAlias = Callable[[object], None] | None
 
 _FAST_DEPTH: Final = 100
 """How many levels `_are_plain` follows before it leaves a value to the full check."""
@@ -64,13 +66,14 @@ def leaves_type_open(annotation: object) -> bool:
     return origin in _CONTAINERS and any(map(leaves_type_open, parts))
 
 
-def why_not_json(value: object, style: ErrorStyle = WITH_VALUES) -> str | None:
+def why_not_json(value: object, style: ErrorStyle = WITH_VALUES, on_subclass: _OnSubclass = None) -> str | None:
     """Explain where and why JSON would change an unannotated value, or return None if it would not.
 
     Tuples are accepted and arrive as lists; int and str enums arrive as their values. Types with no JSON equivalent
-    (bytes, sets, dates, other enums) need an annotation.
+    (bytes, sets, dates, other enums) need an annotation. `on_subclass` is called with each accepted instance of a
+    subclass of `dict`, `list` or `tuple`.
     """
-    return None if _are_plain((value,), _FAST_DEPTH) else _why_not_json(value, style, "")
+    return None if _are_plain((value,), _FAST_DEPTH) else _why_not_json(value, style, "", 0, on_subclass)
 
 
 def _are_plain(items: Iterable[Any], levels: int) -> bool:
@@ -93,7 +96,9 @@ def _are_plain(items: Iterable[Any], levels: int) -> bool:
     return True
 
 
-def _why_not_json(value: object, style: ErrorStyle, path: str, depth: int = 0) -> str | None:
+def _why_not_json(
+    value: object, style: ErrorStyle, path: str, depth: int = 0, on_subclass: _OnSubclass = None
+) -> str | None:
     kind = type(value)
     if kind in _LEAVES or isinstance(value, (str, int)):
         return None
@@ -103,21 +108,25 @@ def _why_not_json(value: object, style: ErrorStyle, path: str, depth: int = 0) -
         return with_path(path[:40] + "...", "it is nested too deeply, or holds itself")
     if isinstance(value, (list, tuple)):
         for index, item in enumerate(cast("list[object]", value)):
-            if type(item) not in _LEAVES and (why := _why_not_json(item, style, f"{path}[{index}]", depth + 1)):
+            if type(item) not in _LEAVES and (
+                why := _why_not_json(item, style, f"{path}[{index}]", depth + 1, on_subclass)
+            ):
                 return why
-        return None
-    if isinstance(value, dict):
+    elif isinstance(value, dict):
         for key, item in cast("dict[object, object]", value).items():
             if not isinstance(key, str) and not is_lazy_text(key):
                 return with_path(
                     path, f"the key {style.value(key)} is {with_article(type(key))}: annotate it, as in dict[int, str]"
                 )
             if type(item) not in _LEAVES and (
-                why := _why_not_json(item, style, f"{path}[{style.value(key)}]", depth + 1)
+                why := _why_not_json(item, style, f"{path}[{style.value(key)}]", depth + 1, on_subclass)
             ):
                 return why
-        return None
-    return _why_not_plain(value, style, path)
+    else:
+        return _why_not_plain(value, style, path)
+    if on_subclass is not None and kind not in _PLAIN:
+        on_subclass(value)
+    return None
 
 
 def _why_not_plain(value: object, style: ErrorStyle, path: str) -> str | None:

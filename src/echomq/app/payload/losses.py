@@ -1,4 +1,4 @@
-"""Warns of what a value loses in JSON although it is accepted: excluded fields, and an array's dtype.
+"""Warns of what an accepted value loses in JSON: excluded fields, an array's dtype, or the items a subclass shows.
 
 Such values are not refused, because many programs don't depend on what is lost. A warning never contains a value.
 """
@@ -8,17 +8,19 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import Hashable, Iterator, Mapping, Set
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from echomq.app.payload.arrays import has_inferred_dtype, is_numeric_array, leaves_dtype_open, mentions_array
-from echomq.app.payload.json_values import is_equal, is_model
+from echomq.app.payload.json_values import encode_value, is_equal, is_model, with_article
 from echomq.app.payload.unset_fields import parts_of, without_root
 
 _log: Final = logging.getLogger("echomq")
 
 _LEAVES: Final = frozenset({str, int, float, bool, type(None)})
+_BUILT_IN_ITERATION: Final[tuple[object, ...]] = (vars(dict)["items"], vars(list)["__iter__"], vars(tuple)["__iter__"])
 
 
 class LossWarnings:
@@ -37,12 +39,35 @@ class LossWarnings:
             self._warned.add(key)
             _log.warning("%s%s will change when it is serialised: %s", subject, self._of_job, "; ".join(lost))
 
+    def check_items(self, value: Any) -> None:
+        """Warn once for each subclass of `dict`, `list` or `tuple` that shows other items than it stores.
+
+        msgspec sends the stored items, and ignores the subclass's `items` and `__iter__`.
+        """
+        kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
+        if not issubclass(kind, dict | list | tuple):
+            return
+        is_dict = issubclass(kind, dict)
+        with suppress(Exception):  # a value whose own methods raise is sent or refused as without this check
+            if kind in self._warned or (kind.items if is_dict else kind.__iter__) in _BUILT_IN_ITERATION:
+                return
+            shown: object = dict(value.items()) if is_dict else list(value)
+            if encode_value(shown) != encode_value(value):
+                self._warned.add(kind)
+                _log.warning(
+                    "%s in a value%s will change when it is serialised, because it stores other items than it shows: "
+                    "convert it first, as with %s",
+                    with_article(kind),
+                    self._of_job,
+                    "dict(value.items())" if is_dict else "list(value)",
+                )
+
 
 _by_app: Final[WeakKeyDictionary[object, dict[str, LossWarnings]]] = WeakKeyDictionary()
 
 
 def loss_warnings_of(mq: object, name: str) -> LossWarnings:
-    """Return the warnings for the steps, signals and yielded items of an app's job with this name."""
+    """Return the warnings for all values of an app's job with this name."""
     by_name = _by_app.setdefault(mq, {})
     return by_name.get(name) or by_name.setdefault(name, LossWarnings(name))
 

@@ -87,7 +87,7 @@ class MemoValue(ReturnValue):
     ) -> None:
         """`losses` are the warnings of the value's job, which outlive this object. Without them, none is logged."""
         super().__init__(what, None, codecs, max_bytes)
-        self._job_losses = losses
+        self._losses = losses
         self._subject = f"the value of {what}"
         self._warned = True
         self._parameter, self._why_untyped = converter_for(annotation)
@@ -105,9 +105,9 @@ class MemoValue(ReturnValue):
         return data
 
     def _check_losses(self, value: object, arrived: object) -> None:
-        if self._job_losses is not None:
+        if self._losses is not None:
             key = repr(self._parameter.annotation)  # not the entry's name, of which a loop can make any number
-            self._job_losses.check(key, self._subject, value, arrived, keeps_unset=self._keeps_unset)
+            self._losses.check(key, self._subject, value, arrived, keeps_unset=self._keeps_unset)
 
     def restored(self, data: bytes) -> Any:
         """Decode a value, or raise `SerializationError`. Unlike in a job's result, None must match the type too."""

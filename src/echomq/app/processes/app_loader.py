@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import reduce
+from importlib.machinery import PathFinder
 from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Final
@@ -23,6 +24,7 @@ from weakref import WeakKeyDictionary
 from echomq.app.app import App
 from echomq.app.did_you_mean import nearest
 from echomq.app.jobs.default_names import MODULE, check_module, script_module
+from echomq.app.processes.process_link import current_folder
 from echomq.identity.errors import InvalidInputError
 
 if TYPE_CHECKING:
@@ -107,6 +109,25 @@ def address_of(mq: App) -> Address | None:
     )
 
 
+def last_folders(address: Address) -> list[Path]:
+    """Return the folders that belong at the end of `sys.path` in a child that loads `address`.
+
+    If this process has loaded the app, they include the working directory. The child's `load_app` would otherwise put
+    it first, where its files would replace the app's modules.
+    """
+    name, main = address.target.partition(":")[0], sys.modules.get("__main__")
+    if (folder := current_folder()) is None:
+        return []
+    if (script := script_module(main)) is None or script not in (name, *address.modules):
+        return [folder] if name in sys.modules else []
+    root = Path(getattr(main, "__file__", "")).resolve()
+    for _ in script.split("."):
+        root = root.parent
+    if root == folder and PathFinder.find_spec(script.partition(".")[0]):
+        return []  # `python app/app.py` needs the working directory first, or the script would hide its own package
+    return [root, folder]  # `root` is the folder that the script's name is relative to
+
+
 def _all_modules() -> list[ModuleType]:
     return list(sys.modules.values())  # a copy, because another thread may import during the search
 
@@ -130,7 +151,7 @@ def _importable(module: ModuleType) -> str | None:
 
 
 def load_app(target: str) -> App:
-    """Import the app that `target` names. The current directory is searched too."""
+    """Import the app that `target` names. The current directory is searched first, or last if the app is loaded."""
     if "://" in target:
         raise InvalidInputError(
             f"the app must be MODULE:OBJECT, such as tasks:mq, not the URL {target!r}: pass the server with --url"
@@ -142,7 +163,7 @@ def load_app(target: str) -> App:
     if not name or not MODULE.fullmatch(name) or (colon and not path):
         raise InvalidInputError(f"the app must be MODULE:OBJECT, such as tasks:mq, not {target!r}")
     if (cwd := str(Path.cwd())) not in sys.path:
-        sys.path.insert(0, cwd)
+        sys.path.insert(len(sys.path) if name in sys.modules else 0, cwd)
     module = _module(name)
     if not colon:
         raise InvalidInputError(f"{target!r} names a module but not the app in it; {_suggestion(module)}")

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, fields
 from functools import partial
@@ -104,7 +104,13 @@ class JobProcess:
     """A handle on one job process, whose subprocesses end with it. Use it only on the loop that created it."""
 
     def __init__(
-        self, main: JobProcessMain, address: Address, folder: Path | None, imports: tuple[str, ...] = ()
+        self,
+        main: JobProcessMain,
+        address: Address,
+        folder: Path | None,
+        imports: tuple[str, ...] = (),
+        *,
+        last_folders: Sequence[Path] = (),
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self.jobs = 0
@@ -130,7 +136,13 @@ class JobProcess:
                 with theirs:
                     fd, label = theirs.fileno(), f"echomq job {address.target}"
                     process, self._socket = start(
-                        partial(main, address), label, system.KILL, folder, (fd,), imports=imports
+                        partial(main, address),
+                        label,
+                        system.KILL,
+                        folder,
+                        (fd,),
+                        imports=imports,
+                        last_folders=last_folders,
                     )
                 on_error.enter_context(self._socket)
                 self._tree = tree_of(process)

@@ -17,7 +17,7 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from importlib import import_module
@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from echomq._startup import pause_collector, resume_collector
 from echomq._system import system
+from echomq.app.processes.import_paths import ECHOMQ_FOLDER, STANDARD_LIBRARY, library_folders, path_for_child
 
 if TYPE_CHECKING:
     from echomq.app.processes.template import ForkedProcess, Template
@@ -35,18 +36,21 @@ _CRASH_STATUS: Final = 0xC0000000
 """Exit codes from here up are how Windows reports a crash."""
 _HEADER_BYTES: Final = 4
 _READ_BYTES: Final = 65_536
-_ROOT: Final = str(Path(__file__).parents[3])
 _BOOTSTRAP: Final = (
-    "import sys; sys.path.insert(0, sys.argv[1]); import echomq.app.processes.process_link as link; "
-    "link.has_old_parent = False; link.first_imports = {imports!r}; link.main()"
+    "import sys; sys.path[:] = {standard_library!a}, sys.argv[1], *filter(None, sys.path); "
+    "import echomq.app.processes.process_link as link; "
+    "link.has_old_parent = False; link.first_libraries = {libraries!a}; link.first_imports = {imports!r}; link.main()"
 )
 """The program of a fresh interpreter. After an upgrade or a rollback on disk, it runs another release's `main`.
 
-So it passes newer values as attributes, which an older release ignores.
+So it passes newer values as attributes, which an older release ignores. The standard library precedes EchoMQ's folder,
+which may hold an old backport such as `pathlib`. The empty entry that `-c` adds for the working directory is dropped.
 """
 
 has_old_parent: bool = True
 """In a child, whether release 0.6 has started it, after an upgrade on disk. A newer parent resets this."""
+first_libraries: dict[str, str] = {}
+"""In a fresh interpreter, its parent's `library_folders`."""
 first_imports: tuple[str, ...] = ()
 """In a fresh interpreter, the `imports` that its parent has passed to `start`."""
 
@@ -159,20 +163,23 @@ def start(
     pass_fds: tuple[int, ...] = (),
     *,
     imports: tuple[str, ...] = (),
+    last_folders: Sequence[Path] = (),
 ) -> tuple[ChildProcess, socket.socket]:
     """Start a child that runs `child_main`. Return the process and the parent's end of the link.
 
     `label` appears in the process list, unless the child is a fork. On Linux, the child gets `death_signal` when this
     process ends, and a fresh interpreter also when the calling thread ends. It starts in `folder`, if that still
-    exists, and inherits the environment and `pass_fds`. Raises `OSError` if no process can be started.
+    exists, and inherits the environment, `pass_fds` and `sys.path`, to which `last_folders` are added. Raises `OSError`
+    if no process can be started.
 
     A fresh interpreter first imports the modules in `imports`, with the garbage collector paused. They must not import
     any of the user's code.
     """
     ours, theirs = system.socket_pair()
     try:
-        program = _BOOTSTRAP.format(imports=imports)
-        arguments = ["-c", program, _ROOT, str(theirs.fileno()), str(os.getpid()), str(int(death_signal)), label]
+        program = _BOOTSTRAP.format(standard_library=STANDARD_LIBRARY, libraries=library_folders(), imports=imports)
+        numbers = (theirs.fileno(), os.getpid(), int(death_signal))
+        arguments = ["-c", program, ECHOMQ_FOLDER, *map(str, numbers), label]
         cwd = folder if folder is not None and folder.is_dir() else None
         fds = (theirs.fileno(), *pass_fds)
         process: ChildProcess
@@ -189,7 +196,7 @@ def start(
     try:
         # This send can't deadlock, because the child reads the message before it writes anything. If the child has
         # died, the caller finds out when it waits for the child.
-        ProcessLink(ours).send(sys.path, pickle.dumps(child_main))
+        ProcessLink(ours).send(path_for_child(last_folders), pickle.dumps(child_main))
     except BaseException:
         ours.close()
         process.kill()
@@ -237,8 +244,12 @@ def main() -> None:
         sys.exit(1)  # the parent has already died
     system.use_utf8()
     link = ProcessLink.inherited(int(number))
-    pickled = _receive_main(link)
     pause_collector()
+    for name, folder in first_libraries.items():
+        sys.path.insert(1, folder)  # behind the standard library
+        with suppress(ImportError):  # an upgrade on disk may have removed an optional library
+            import_module(name)
+    pickled = _receive_main(link)
     for name in first_imports:
         import_module(name)
     resume_collector()  # before unpickling, which may import the user's code
@@ -259,9 +270,10 @@ def run_forked(template: Template, fds: list[int]) -> int:
 def _receive_main(link: ProcessLink) -> bytes:
     """Adopt the parent's `sys.path`, and return the pickled main function."""
     try:
-        sys.path[:], pickled = link.receive()
+        path, pickled = link.receive()
     except LinkClosedError:
         sys.exit(1)
+    sys.path[:] = map(os.fsdecode, path)
     sys.argv[1:] = []
     return bytes(pickled)
 

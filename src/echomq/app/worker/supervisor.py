@@ -2,7 +2,7 @@
 
 There is no leader: each worker claims, retries, runs schedules and recovers jobs by itself. The supervisor only starts
 workers, waits for them and forwards stop requests. A worker that keeps dying is restarted with a growing delay. Each
-restart is logged, and the supervisor never gives up.
+restart is logged, and the supervisor gives up only in a burst in which no worker has served.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from echomq._system import system
 from echomq.app.app import App
 from echomq.app.did_you_mean import check_keywords
 from echomq.app.own_loggers import protect_loggers
-from echomq.app.processes.app_loader import Address, address_of
+from echomq.app.processes.app_loader import Address, address_of, last_folders
 from echomq.app.processes.pool_place import PROCESS_VARIABLE
 from echomq.app.processes.process_link import ChildProcess, LinkClosedError, ProcessLink, exit_text, start
 from echomq.app.times import Seconds, nonnegative_ms
@@ -45,6 +45,8 @@ log: Final = logging.getLogger("echomq.supervisor")
 
 MAX_PROCESSES: Final = 1_000
 _RESTART_BACKOFF: Final = Exponential(base=500, cap=30_000)
+_BURST_CRASHES: Final = 5
+"""A burst ends at this many crashes before any worker has served."""
 _STEADY_S: Final = 60.0
 """A worker that lives this long resets the restart backoff."""
 _OVERDUE_S: Final = 5.0
@@ -107,6 +109,7 @@ class Supervisor:
         self._events: SimpleQueue[Callable[[], None]] = SimpleQueue()
         self._stopping = False
         self._served = False
+        self._early_crashes = 0
         self._startup_error: EchoMQError | None = None
         self._to_replace: deque[_SupervisedWorker] = deque()
         self._killed: set[_Child] = set()
@@ -117,8 +120,9 @@ class Supervisor:
         The first signal gives running jobs their grace period, and a second hands them back at once. Without a
         terminal, SIGHUP replaces the workers one by one. Outside the main thread no signals are handled; use `stop`.
 
-        If the first worker cannot start, its message is raised as `InvalidInputError` or `EchoMQError`. If a worker had
-        to be killed, `EchoMQError` is raised at the end.
+        If the first worker cannot start, its message is raised as `InvalidInputError` or `EchoMQError`. With `burst`,
+        `EchoMQError` is raised at the fifth crash before any worker has served. If a worker had to be killed, it is
+        raised at the end.
         """
         if where := line_imported_by_child() or unguarded_line(self._address):
             raise missing_guard(where)
@@ -208,7 +212,8 @@ class Supervisor:
         label = f"echomq worker {self._address.target} {place.number}/{len(self._places)}"
         main = partial(run_supervised, self._address, self._options, number=place.number - 1, is_first=not self._served)
         try:
-            process, end = start(main, label, signal.SIGTERM, imports=(__name__,))
+            folders = last_folders(self._address)
+            process, end = start(main, label, signal.SIGTERM, imports=(__name__,), last_folders=folders)
         except OSError as error:
             self._restart_later(place, f"could not be started: {error}")
             return
@@ -310,7 +315,16 @@ class Supervisor:
         else:
             if lived_s >= _STEADY_S:
                 place.failures = 0
-            self._restart_later(place, how)
+            self._on_crash(place, how)
+
+    def _on_crash(self, place: _SupervisedWorker, how: str) -> None:
+        if self._options.get("burst") and not self._served:
+            self._early_crashes += 1
+            if self._early_crashes == _BURST_CRASHES:
+                why = f"the first worker crashed {_BURST_CRASHES} times while starting, so the burst ran no job"
+                self._on_startup_failure(place, f"{why}: its last process {how}", 1)
+                return
+        self._restart_later(place, how)
 
     def _on_startup_failure(self, place: _SupervisedWorker, text: str, code: int) -> None:
         if self._reload:

@@ -122,7 +122,7 @@ class StepValue(ValueWithUnset):
         member = self._members().get(name)
         if member is None and self._why_untyped is not None:
             raise SerializationError(f"{self._subject} does not fit the annotation, which no longer has {name[1:]}")
-        return ValueWithUnset(self._job, member or self._annotation, self._codecs, self._max_bytes, self._job_losses)
+        return ValueWithUnset(self._job, member or self._annotation, self._codecs, self._max_bytes, self._losses)
 
     def _form_of(self, name: str) -> MemoValue:
         return MemoValue(self._job, _TYPES.get(name, Any), self._codecs, self._max_bytes)
