@@ -207,7 +207,7 @@ def test_second_ctrl_c_releases_running_jobs(run: Run, send, command) -> None:
     worker.says("have 30 s to")
     time.sleep(0.55)  # or it would count as a duplicate
     worker.press_ctrl_c()
-    assert "again" in worker.wait()
+    assert re.search("received (SIGINT again|a second stop request)", worker.wait())
     assert [job.state() for job in jobs] == ["pending"] * 3
 
 

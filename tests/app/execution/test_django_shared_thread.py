@@ -111,3 +111,20 @@ def cancelled(): asyncio.run(query("select pg_cancel_backend(pg_backend_pid()), 
 """
     before, after = backends(JOBS["asyncio.run"] + cancelled, "work, cancelled, work")
     assert before == after
+
+
+@pytest.mark.slow
+def test_fork_can_make_async_queries_after_the_check_has_started_the_shared_thread(backends):
+    program = """
+import multiprocessing
+
+@mq.job
+def fails(): raise OperationalError
+
+@mq.job
+def forks():
+    child = multiprocessing.get_context("fork").Process(target=lambda: asyncio.run(query()), daemon=True)
+    child.start()
+    child.join(30)
+"""
+    assert len(backends(program, "fails, forks")) == 1

@@ -40,6 +40,14 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.mark.parametrize("target", ["tasks:mq", "pkg.tasks:mq", "tasks:shop.mq"])
 def test_the_app_is_found_from_the_current_folder(here: Path, target: str) -> None:
     assert isinstance(load_app(target), EchoMQ)
+    assert sys.path[0] == str(here.resolve())
+
+
+def test_current_folder_comes_last_if_the_app_is_loaded_already(here: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    mq = load_app("tasks:mq")
+    monkeypatch.chdir("pkg")
+    assert load_app("tasks:mq") is mq
+    assert sys.path[-1] == str(here.resolve() / "pkg")
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ import struct
 import zoneinfo
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -273,6 +274,48 @@ def test_changing_the_timing_catches_up_or_drops_overdue_runs(
     runs = runs if old else min(runs, 1)  # a plain period never owes more than one
     assert (done.caught_up, done.dropped, rig.fire()) == (runs, 145 - runs, runs)
     assert not runs or json.loads(rig.claim().payload)["args"] == ["new"]
+
+
+@pytest.mark.parametrize("hours", [0.5, 7_200])
+def test_interval_runs_at_once_when_a_start_that_has_not_come_is_removed(rig: Rig, hours: float) -> None:
+    rig.send.every(hours=1, name="n", start=rig.began + timedelta(hours=hours)).register()
+    assert rig.fire() == 0
+    rig.send.every(hours=1, name="n").register()
+    assert rig.fire() == 1
+
+
+def test_interval_that_counts_its_runs_goes_on_from_the_last_one_when_a_start_is_removed(rig: Rig) -> None:
+    first = rig.send.every(hours=1, name="n", max_runs=9).register().next_run
+    assert rig.fire() == 1
+    rig.send.every(hours=1, name="n", max_runs=9, start=rig.began + timedelta(days=300)).register()
+    assert rig.send.every(hours=1, name="n", max_runs=9).register().next_run == first + timedelta(hours=1)
+
+
+def test_removing_a_start_that_has_passed_keeps_the_next_run_even_if_it_is_overdue(rig: Rig) -> None:
+    start = rig.began + timedelta(hours=1)
+    rig.send.every(hours=1, name="n", start=start).register()
+    rig.advance(1.5)
+    before = rig.info.next_run
+    done = rig.send.every(hours=1, name="n").register()
+    assert (done.next_run, done.caught_up, rig.fire()) == (before, 0, 1)
+
+
+def test_new_end_applies_although_the_start_is_removed_with_it(rig: Rig) -> None:
+    rig.send.every(hours=2, name="n", start=rig.began - timedelta(minutes=1)).register()
+    assert rig.send.every(hours=2, name="n", end=rig.began + timedelta(hours=1)).register().next_run is None
+
+
+def test_changed_start_moves_the_next_run_of_an_interval_and_of_a_cron_line(rig: Rig) -> None:
+    now = rig.began.replace(second=0, microsecond=0)
+    for schedule in (partial(rig.send.every, hours=24), partial(rig.send.cron, rig.daily(0))):
+        for days in (300, 3):
+            start = now + timedelta(days=days)
+            assert schedule(name="n", start=start).register().next_run == start
+
+
+def test_changed_first_in_does_not_move_the_next_run(rig: Rig) -> None:
+    before = rig.send.every(hours=1, name="n", first_in=timedelta(days=300)).register().next_run
+    assert rig.send.every(hours=1, name="n", first_in=5).register().next_run == before
 
 
 def test_adding_or_removing_exclude_updates_preview_and_next_run(rig: Rig) -> None:

@@ -185,6 +185,45 @@ def test_worker_startup_error_is_printed_once_and_sets_the_exit_code(
     assert said in line
 
 
+CRASHES = """
+note("starts", 0)
+if len((here / "starts").read_text().splitlines()) in {}:
+    os._exit(70)
+"""
+
+
+def supervising(folder: Path, server: Server, queue: str, crashes: range, options: str) -> closing[Process]:
+    """Start a supervisor that replaces workers without a delay. The starts numbered `crashes` end in the import."""
+    program = "from echomq.app.worker import supervisor as s; s.delay_ms = lambda *_: 0; s._STEADY_S = 0; "
+    program += f"s.Supervisor('tasks:mq', processes=1, {options}).run()"
+    return closing(Process(folder, TASKS + CRASHES.format(crashes), server, queue, command=("-c", program)))
+
+
+@pytest.mark.slow
+def test_burst_ends_at_the_fifth_crash_before_any_worker_has_served(server: Server, queue: str, tmp_path: Path) -> None:
+    with supervising(tmp_path, server, queue, range(1, 7), "burst=True") as process:
+        assert process.wait() == 1
+    assert len(noted(tmp_path / "starts")) == 5
+    assert re.search(r"EchoMQError: the first worker crashed 5 times .* ended with exit code 70", process.log)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("crashes", "options"),
+    [(range(1, 5), "burst=True"), (range(2, 7), "burst=True, max_jobs=1, concurrency=1"), (range(1, 6), "burst=False")],
+    ids=["four crashes", "after a worker has served", "without burst"],
+)
+def test_supervisor_outlasts_other_crashes_at_the_start(
+    app: EchoMQ, server: Server, queue: str, tmp_path: Path, crashes: range, options: str
+) -> None:
+    jobs = [app.jobs["work"].enqueue(number) for number in range(2)]
+    with supervising(tmp_path, server, queue, crashes, options) as process:
+        wait_until(lambda: all(job.state() is State.COMPLETED for job in jobs), what="both jobs")
+        process.signal(signal.SIGTERM)
+        process.wait()
+    assert len(noted(tmp_path / "starts")) > crashes[-1]
+
+
 @pytest.mark.slow
 def test_burst_supervisor_exits_after_running_each_job_once(start: Start, app: EchoMQ, tmp_path: Path) -> None:
     for number in range(40):

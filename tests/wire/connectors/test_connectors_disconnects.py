@@ -13,6 +13,7 @@ import pytest
 from echomq import mint
 from echomq.protocol.call import Call
 from echomq.protocol.errors import ConnectError, DisconnectedError, EchoMQError, FenceError
+from echomq.protocol.keys import NODE_PREFIX
 from echomq.protocol.views import handle_view
 from echomq.wire import AsyncConnector, Connector, ConnectorOptions, aconnect, connect
 from echomq.wire.server_choice import FixedSource
@@ -307,6 +308,21 @@ def test_blocking_call_times_out_on_a_frozen_server(start_server: StartServer, q
         assert refusal.value.sent
         server.thaw()
         assert conn.run(count(queue), timeout=PATIENT) >= 2
+
+
+async def test_close_at_a_frozen_server_ignores_long_timeouts_for_its_node_number(
+    start_server: StartServer, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("echomq.wire.connectors.async_connector.CONNECT_TIMEOUT_S", 0.05)
+    server = start_server()
+    url = f"{server.url}?socket_timeout={NEVER_S}&socket_connect_timeout={NEVER_S}"
+    async with asyncio.timeout(PATIENT), aconnect(url) as conn:
+        assert await conn.run(count(queue)) == 1
+        with server.client() as raw:
+            await until(lambda: raw.execute("KEYS", f"{NODE_PREFIX}*"))
+        await conn.run(count(queue))  # its reply follows that of the lease
+        server.freeze()
+    server.thaw()
 
 
 async def until_counts(conn: AsyncConnector, queue: str) -> None:

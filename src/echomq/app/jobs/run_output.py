@@ -72,7 +72,8 @@ class _RunOutput(Output):
         self._yielding = YieldingJob(job.id, job.name, job.internal_run)
         self._mq = mq = job.internal_mq
         annotation = return_annotation(function)
-        self._copier = MemoValue("the item", annotation, Codecs(None), mq.max_payload, loss_warnings_of(mq, job.name))
+        self._losses = loss_warnings_of(mq, job.name)
+        self._copier = MemoValue("the item", annotation, Codecs(None), mq.max_payload, self._losses)
         self._encoder = MemoValue("the item", annotation, mq.codecs, mq.max_payload)
         self._yields_text = annotation == list[str] and mq.codecs.first is None
         self._bytes = 0
@@ -112,6 +113,8 @@ class _RunOutput(Output):
             copy: list[object] = self._copier.stored([item])[1]
         except SerializationError as error:
             raise Discard(f"item {len(self.items) + 1}: {error}") from None
+        if type(item) not in map(type, copy):
+            self._losses.check_items(item)  # with an annotation, the copier has checked only the enclosing list
         if (data := self._encoder.encoded(copy)).startswith(NOT_KEPT):
             raise Discard(f"item {len(self.items) + 1} cannot be encoded, {data[1:].decode()}")
         return data, copy
