@@ -150,6 +150,14 @@ def test_child_ignores_another_msgspec_beside_echomq(installed):
 
 
 @pytest.mark.slow
+def test_child_ignores_another_typing_extensions_beside_msgspec(installed):
+    installed.link(installed.packages, msgspec)
+    (installed.packages / "typing_extensions.py").write_text(WRONG_COPY)
+    folder = installed.link(installed.folder / "newer", typing_extensions)
+    installed.check("job process", installed.project("shop", f"import sys; sys.path.insert(1, {folder!r})"), cwd="shop")
+
+
+@pytest.mark.slow
 @both_parents
 def test_child_ignores_the_python_path_that_its_parent_has_ignored(installed, kind):
     for name in ("echomq", "msgspec", "typing_extensions", "config"):

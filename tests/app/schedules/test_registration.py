@@ -318,6 +318,12 @@ def test_changed_first_in_does_not_move_the_next_run(rig: Rig) -> None:
     assert rig.send.every(hours=1, name="n", first_in=5).register().next_run == before
 
 
+def test_new_interval_does_not_wait_for_the_first_in_of_the_old_one(rig: Rig) -> None:
+    rig.send.every(hours=1, name="n", first_in=timedelta(days=300)).register()
+    rig.send.every(hours=2, name="n").register()
+    assert rig.fire() == 1
+
+
 def test_adding_or_removing_exclude_updates_preview_and_next_run(rig: Rig) -> None:
     with pytest.raises(InvalidInputError, match="is not registered"):
         rig.handle.preview()
