@@ -125,7 +125,7 @@ def _why_not_json(
     else:
         return _why_not_plain(value, style, path)
     if on_subclass is not None and kind not in _PLAIN:
-        on_subclass(value)
+        on_subclass(cast("object", value))
     return None
 
 

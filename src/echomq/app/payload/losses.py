@@ -45,9 +45,10 @@ class LossWarnings:
         msgspec sends the stored items, and ignores the subclass's `items` and `__iter__`.
         """
         kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
-        if not issubclass(kind, dict | list | tuple):
+        bases = kind.__mro__[1:]
+        is_dict = dict in bases
+        if not (is_dict or list in bases or tuple in bases):
             return
-        is_dict = issubclass(kind, dict)
         with suppress(Exception):  # a value whose own methods raise is sent or refused as without this check
             if kind in self._warned or (kind.items if is_dict else kind.__iter__) in _BUILT_IN_ITERATION:
                 return
