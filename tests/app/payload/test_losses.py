@@ -148,6 +148,17 @@ def test_values_that_arrive_as_they_are_shown_get_no_warning(mq, caplog):
     assert warnings(caplog) == []
 
 
+def test_subclass_of_another_iterable_type_gets_no_warning(mq, caplog):
+    class Markup(str):
+        __slots__ = ()
+
+    @mq.job(name="show")
+    def show(text: str) -> None: ...
+
+    show.enqueue(Markup("<b>"))
+    assert warnings(caplog) == []
+
+
 def test_subclass_inside_a_dataclass_or_meta_gets_no_warning(mq, caplog):
     @dataclass
     class Request:
