@@ -10,14 +10,13 @@ from __future__ import annotations
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from functools import cache
 from importlib import import_module
 from typing import Any, Final
 
-from echomq._system import system
 from echomq.app.execution.django_connections import initialized_connections, is_set_up
 from echomq.app.execution.side_threads import start_on_loop
 from echomq.identity.exception_groups import with_causes
+from echomq.identity.forks import on_fork
 
 _WAIT_S: Final = 1.0
 """How long a failed job waits for the check. If the shared thread is busy for longer, the check still runs later."""
@@ -30,23 +29,18 @@ def close_broken_connections(error: BaseException, loop: asyncio.AbstractEventLo
     """
     if is_set_up() and any(map(_is_connection_error, with_causes(error))):
         with suppress(Exception):  # the job's outcome stands, and the next connection error repeats the check
-            _renew_executor_in_forks()
-            check = import_module("asgiref.sync").sync_to_async(_close_broken)
+            asgiref_sync = import_module("asgiref.sync")
+            on_fork(asgiref_sync.SyncToAsync, _renew_executor)
+            check = asgiref_sync.sync_to_async(_close_broken)
             start_on_loop(loop, check()).result(_WAIT_S)
 
 
-@cache
-def _renew_executor_in_forks() -> None:
-    """Give each later fork its own shared thread, because the check may be the first to start that thread.
+def _renew_executor(sync_to_async_class: Any) -> None:
+    """Give a fork its own shared thread, because the check may be the first to start that thread.
 
     A fork inherits asgiref's executor without its thread, so every `sync_to_async` in the fork would wait forever.
     """
-    sync_to_async_class: Any = import_module("asgiref.sync").SyncToAsync
-
-    def renew() -> None:
-        sync_to_async_class.single_thread_executor = ThreadPoolExecutor(max_workers=1)
-
-    system.at_fork(after_in_child=renew)
+    sync_to_async_class.single_thread_executor = ThreadPoolExecutor(max_workers=1)
 
 
 def _is_connection_error(error: BaseException) -> bool:
