@@ -24,7 +24,6 @@ from weakref import WeakKeyDictionary
 from echomq.app.app import App
 from echomq.app.did_you_mean import nearest
 from echomq.app.jobs.default_names import MODULE, check_module, script_module
-from echomq.app.processes.process_link import current_folder
 from echomq.identity.errors import InvalidInputError
 
 if TYPE_CHECKING:
@@ -109,15 +108,15 @@ def address_of(mq: App) -> Address | None:
     )
 
 
-def last_folders(address: Address) -> list[Path]:
+def last_folders(address: Address, folder: Path | None) -> list[Path]:
     """Return the folders that belong at the end of `sys.path` in a child that loads `address`.
 
-    If this process has loaded the app, they include the working directory. The child's `load_app` would otherwise put
-    it first, where its files would replace the app's modules.
+    If this process has loaded the app, they include `folder`, the working directory. The child's `load_app` would
+    otherwise put it first, where its files would replace the app's modules.
     """
-    name, main = address.target.partition(":")[0], sys.modules.get("__main__")
-    if (folder := current_folder()) is None:
+    if folder is None:
         return []
+    name, main = address.target.partition(":")[0], sys.modules.get("__main__")
     if (script := script_module(main)) is None or script not in (name, *address.modules):
         return [folder] if name in sys.modules else []
     root = Path(getattr(main, "__file__", "")).resolve()

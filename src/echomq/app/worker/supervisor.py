@@ -26,7 +26,14 @@ from echomq.app.did_you_mean import check_keywords
 from echomq.app.own_loggers import protect_loggers
 from echomq.app.processes.app_loader import Address, address_of, last_folders
 from echomq.app.processes.pool_place import PROCESS_VARIABLE
-from echomq.app.processes.process_link import ChildProcess, LinkClosedError, ProcessLink, exit_text, start
+from echomq.app.processes.process_link import (
+    ChildProcess,
+    LinkClosedError,
+    ProcessLink,
+    current_folder,
+    exit_text,
+    start,
+)
 from echomq.app.times import Seconds, nonnegative_ms
 from echomq.app.worker.concurrency.concurrency_option import CONCURRENCY, slot_range
 from echomq.app.worker.concurrency.cpus import usable_cpus
@@ -212,7 +219,7 @@ class Supervisor:
         label = f"echomq worker {self._address.target} {place.number}/{len(self._places)}"
         main = partial(run_supervised, self._address, self._options, number=place.number - 1, is_first=not self._served)
         try:
-            folders = last_folders(self._address)
+            folders = last_folders(self._address, current_folder())
             process, end = start(main, label, signal.SIGTERM, imports=(__name__,), last_folders=folders)
         except OSError as error:
             self._restart_later(place, f"could not be started: {error}")
