@@ -1,5 +1,6 @@
 """A subclass of `dict` or `list` that shows other items than it stores is sent as it is stored, with one warning."""
 
+import signal
 from collections import Counter, OrderedDict, defaultdict, namedtuple
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -7,9 +8,10 @@ from typing import Any
 
 import pytest
 
-from echomq import Signal, current_job
+from echomq import EchoMQ, Signal, chain, current_job
 from echomq.errors import SerializationError
 from support.apps import burst
+from support.subprocesses import starting
 
 
 class Form(dict):
@@ -101,7 +103,7 @@ def test_each_job_and_class_gets_one_warning_and_the_stored_items_arrive(mq, cap
 @pytest.mark.table
 @pytest.mark.parametrize("kind", [Any, dict[str, list[str]]], ids=["any", "annotated"])
 def test_every_way_to_send_a_value_warns(mq, caplog, kind):
-    signal = Signal("form", kind)
+    form_signal = Signal("form", kind)
 
     def fetch() -> kind:
         return FORM
@@ -128,10 +130,49 @@ def test_every_way_to_send_a_value_warns(mq, caplog, kind):
         produce.enqueue()
         batch.enqueue(1)
         result.enqueue()
-        receive.enqueue().signal(signal, FORM)
+        receive.enqueue().signal(form_signal, FORM)
     burst(mq)
     ways = ["argument", "batch", "item", "result", "signal", "step"]
     assert sorted(warnings(caplog)) == [warning("a Form", way, "dict(value.items())") for way in ways]
+
+
+def test_flow_bulk_send_and_schedule_warn(mq, caplog):
+    ways = ["flow", "bulk", "schedule"]
+    in_flow, in_bulk, scheduled = (mq.job(name=way)(lambda value: None) for way in ways)
+    for _ in range(2):
+        chain(in_flow.s(FORM), in_flow.s(FORM)).enqueue()
+        mq.enqueue_many([in_bulk.s(FORM), in_bulk.s(FORM)])
+        scheduled.every(hours=1, name="hourly").register(FORM)
+    assert warnings(caplog) == [warning("a Form", way, "dict(value.items())") for way in ways]
+
+
+RETURNS_IN_A_PROCESS = """
+import os
+from echomq import EchoMQ
+
+mq = EchoMQ(os.environ["ECHOMQ_URL"], default_queue=os.environ["QUEUE"])
+
+class Messages(list):
+    def __iter__(self):
+        return iter(["shown"])
+
+@mq.job(name="validate", process=True)
+def validate():
+    return Messages()
+"""
+
+
+@pytest.mark.slow
+def test_result_of_a_job_process_warns(server, queue, tmp_path):
+    with (
+        EchoMQ(server.url, default_queue=queue) as mq,
+        starting(tmp_path, RETURNS_IN_A_PROCESS, server, queue, signal.SIGINT) as start,
+    ):
+        jobs = [mq.remote("validate").enqueue() for _ in range(2)]
+        worker = start("--pool", "1", "--burst")
+        assert worker.wait() == 0
+        assert [job.get(60) for job in jobs] == [[], []]
+    assert worker.log.count(warning("a Messages", "validate", "list(value)")) == 1
 
 
 def test_ordered_dict_warns_only_once_its_order_would_be_lost(mq, caplog):

@@ -200,10 +200,14 @@ def supervising(folder: Path, server: Server, queue: str, crashes: range, option
 
 
 @pytest.mark.slow
-def test_burst_ends_at_the_fifth_crash_before_any_worker_has_served(server: Server, queue: str, tmp_path: Path) -> None:
+def test_burst_ends_at_the_fifth_crash_before_any_worker_has_served(
+    app: EchoMQ, server: Server, queue: str, tmp_path: Path
+) -> None:
+    job = app.jobs["work"].enqueue(0)
     with supervising(tmp_path, server, queue, range(1, 7), "burst=True") as process:
         assert process.wait() == 1
     assert len(noted(tmp_path / "starts")) == 5
+    assert job.state() is State.PENDING
     assert re.search(r"EchoMQError: the first worker crashed 5 times .* ended with exit code 70", process.log)
 
 
