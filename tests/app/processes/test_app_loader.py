@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from echomq import EchoMQ, InvalidInputError, Worker
-from echomq.app.processes.app_loader import Address, address_of, load_app
+from echomq.app.processes.app_loader import Address, address_of, last_folders, load_app
 
 TASKS = """
 from echomq import EchoMQ
@@ -48,6 +48,12 @@ def test_current_folder_comes_last_if_the_app_is_loaded_already(here: Path, monk
     monkeypatch.chdir("pkg")
     assert load_app("tasks:mq") is mq
     assert sys.path[-1] == str(here.resolve() / "pkg")
+
+
+def test_removed_working_directory_is_not_passed_to_a_child(here: Path) -> None:
+    load_app("tasks:mq")
+    assert last_folders(Address("tasks:mq"), here) == [here]
+    assert last_folders(Address("tasks:mq"), None) == []
 
 
 @pytest.mark.parametrize(
