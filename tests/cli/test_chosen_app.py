@@ -11,6 +11,7 @@ import pytest
 
 from echomq import EchoMQ
 from echomq.cli import program
+from support.cli_fixtures import QueueFixture, RunCli
 from support.servers import Server
 
 SOURCE = """
@@ -26,7 +27,7 @@ APP = "chosen_shop:mq"
 
 
 @pytest.fixture
-def mq(run_cli: Any, server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
+def mq(run_cli: RunCli, server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     """An app with one job in a lane. ECHOMQ_URL leads to no server."""
     assert run_cli
     (tmp_path / "chosen_shop.py").write_text(SOURCE.format(url=server.url))
@@ -39,11 +40,11 @@ def mq(run_cli: Any, server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyP
     del sys.modules["chosen_shop"]
 
 
-def test_all_commands_but_demo_and_module_accept_echomq_app(run_cli: Any) -> None:
+def test_all_commands_but_demo_and_module_accept_echomq_app(run_cli: RunCli) -> None:
     assert [name for name in program.COMMANDS if "ECHOMQ_APP" not in run_cli(name, "-h").out] == ["demo", "module"]
 
 
-def test_app_option_selects_the_apps_server_and_prefix(run_cli: Any, mq: Any, shop: Any) -> None:
+def test_app_option_selects_the_apps_server_and_prefix(run_cli: RunCli, mq: Any, shop: QueueFixture) -> None:
     foreign = shop.put()
     del sys.modules["chosen_shop"]  # what the import prints must stay out of the JSON
     assert [each["queue"] for each in run_cli("queues", "--app", APP, "--json").json["queues"]] == ["shop:mail"]
@@ -56,7 +57,7 @@ def test_app_option_selects_the_apps_server_and_prefix(run_cli: Any, mq: Any, sh
 
 
 @pytest.mark.usefixtures("mq")
-def test_echomq_app_variable_selects_the_app(run_cli: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_echomq_app_variable_selects_the_app(run_cli: RunCli, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ECHOMQ_APP", APP)
     monkeypatch.delenv("ECHOMQ_URL")
     assert [run_cli("send", *words).code for words in (["charge"], [APP, "charge"], [])] == [0, 0, 2]
@@ -67,7 +68,7 @@ def test_echomq_app_variable_selects_the_app(run_cli: Any, monkeypatch: pytest.M
 
 
 def test_echomq_app_and_echomq_url_with_different_servers_exit_2(
-    run_cli: Any, mq: Any, server: Server, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, mq: Any, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("ECHOMQ_APP", APP)
     result = run_cli("jobs", "--remove", "--yes")
@@ -76,7 +77,7 @@ def test_echomq_app_and_echomq_url_with_different_servers_exit_2(
     assert run_cli("jobs", "--remove", "--yes").lines == ["1 job removed"]
 
 
-def test_name_filter_is_not_expanded_to_a_qualified_job_name(run_cli: Any, mq: Any, server: Server) -> None:
+def test_name_filter_is_not_expanded_to_a_qualified_job_name(run_cli: RunCli, mq: Any, server: Server) -> None:
     with EchoMQ(server.url, default_queue="shop:mail") as before_the_rename:
         before_the_rename.job(name="charge")(lambda: None).enqueue()
     remove = ("jobs", "--app", APP, "--name", "charge", "--remove", "--yes")
@@ -87,7 +88,7 @@ def test_name_filter_is_not_expanded_to_a_qualified_job_name(run_cli: Any, mq: A
 
 
 @pytest.mark.usefixtures("mq")
-def test_url_option_overrides_the_apps_server(run_cli: Any, start_server: Callable[..., Server]) -> None:
+def test_url_option_overrides_the_apps_server(run_cli: RunCli, start_server: Callable[..., Server]) -> None:
     assert run_cli("queues", "--app", APP, "--url", start_server().url, "--json").json["queues"] == []
 
 
@@ -104,14 +105,14 @@ def test_url_option_overrides_the_apps_server(run_cli: Any, start_server: Callab
     ],
 )
 def test_invalid_or_conflicting_app_options_exit_with_an_error(
-    words: tuple[str, ...], code: int, error: str, run_cli: Any
+    words: tuple[str, ...], code: int, error: str, run_cli: RunCli
 ) -> None:
     result = run_cli(*words)
     assert (result.code, error in result.err) == (code, True), result.err
 
 
 def test_command_that_finds_no_server_names_the_app_of_a_django_project(
-    run_cli: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("ECHOMQ_URL")
     monkeypatch.setenv("ECHOMQ_HOME", str(tmp_path / ".echomq"))

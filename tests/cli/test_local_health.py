@@ -5,22 +5,24 @@ from __future__ import annotations
 import json
 import os
 import socket
-from typing import Any
 
 import pytest
 
 from echomq.protocol import claim_time
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import declined, workers
+from support.cli_fixtures import QueueFixture, RunCli
 
 
-def beat(shop: Any, name: str, ago_ms: int = 0, **info: object) -> None:
+def beat(shop: QueueFixture, name: str, ago_ms: int = 0, **info: object) -> None:
     about = {"host": socket.gethostname(), "pid": os.getpid(), "in_hand": 0, "started_ms": 1, **info}
     shop.run(workers.beat(shop.queue, name, json.dumps(about)))
     shop.raw.execute("ZADD", shop.keys.workers, shop.raw.now_ms() - ago_ms, name)
 
 
-def test_here_flag_reports_healthy_only_if_a_local_worker_is_alive_and_none_is_hung(run_cli: Any, shop: Any) -> None:
+def test_here_flag_reports_healthy_only_if_a_local_worker_is_alive_and_none_is_hung(
+    run_cli: RunCli, shop: QueueFixture
+) -> None:
     beat(shop, "far", host="elsewhere")
     assert run_cli("health", "--here").code == 3
     beat(shop, "live")
@@ -34,7 +36,7 @@ def test_here_flag_reports_healthy_only_if_a_local_worker_is_alive_and_none_is_h
 
 
 def test_here_flag_reports_a_backlog_as_unhealthy_only_if_the_worker_is_idle(
-    run_cli: Any, shop: Any, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, shop: QueueFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.cli.local_health.SECOND_LOOK_S", 0)
     shop.wait_until_aged(shop.put())
@@ -46,7 +48,7 @@ def test_here_flag_reports_a_backlog_as_unhealthy_only_if_the_worker_is_idle(
 
 
 def test_declined_job_counts_as_waiting_but_is_not_blamed_on_an_idle_worker(
-    run_cli: Any, shop: Any, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, shop: QueueFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.cli.local_health.SECOND_LOOK_S", 0)
     job_id, _ = shop.hold()
@@ -63,6 +65,6 @@ def test_declined_job_counts_as_waiting_but_is_not_blamed_on_an_idle_worker(
     assert run_cli("health", "--here", "--late", "0").code == 0
 
 
-def test_silence_option_accepts_a_duration_or_seconds(run_cli: Any, shop: Any) -> None:
+def test_silence_option_accepts_a_duration_or_seconds(run_cli: RunCli, shop: QueueFixture) -> None:
     beat(shop, "w", 60_000)
     assert [run_cli("health", "--here", "--silence", span).code for span in ("30s", "4m", "240")] == [3, 0, 0]

@@ -15,6 +15,7 @@ from echomq import EchoMQ, QueueProblem, flow
 from echomq.dashboard.request_response import Request
 from echomq.dashboard.site import Site
 from echomq.protocol.verbs import jobs, lanes, workers
+from support.cli_fixtures import QueueFixture, RunCli
 from support.servers import Server
 
 LONG_ERROR = f"OSError: {'x' * 20_000} the Cause"
@@ -37,13 +38,13 @@ def listed(text: str) -> set[str]:
     return set(re.findall(r'type="checkbox" name="job" value="\S+ \S+ (\w+) \d+"', text))
 
 
-def fail(shop: Any, error: str, *, attempts: int) -> str:
+def fail(shop: QueueFixture, error: str, *, attempts: int) -> str:
     job = shop.run(jobs.claim(shop.queue))
     shop.run(jobs.retry(shop.queue, job.id, job.token, delay_ms=100_000, max_attempts=attempts, error=error))
     return job.id
 
 
-def fill(mq: EchoMQ, shop: Any) -> dict[str, str]:
+def fill(mq: EchoMQ, shop: QueueFixture) -> dict[str, str]:
     """Put a job in every place, and one of lane acme wherever it can be."""
     ids = {"dead": shop.dead("boom", "TimeoutError: no answer")}
     shop.lane("acme")
@@ -61,7 +62,7 @@ def fill(mq: EchoMQ, shop: Any) -> dict[str, str]:
 
 
 @pytest.mark.slow
-def test_api_cli_and_dashboard_find_the_same_jobs_for_a_filter(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
+def test_api_cli_and_dashboard_find_the_same_jobs_for_a_filter(mq: EchoMQ, shop: QueueFixture, run_cli: RunCli) -> None:
     ids = fill(mq, shop)
     in_acme = [each for each in ids if each.endswith("in lane")]
     cases: list[tuple[dict[str, str], list[str]]] = [
@@ -97,7 +98,9 @@ def test_api_cli_and_dashboard_find_the_same_jobs_for_a_filter(mq: EchoMQ, shop:
     assert listed(page(mq, "jobs", failure=link, error="cause")) == {ids["dead in lane"]}
 
 
-def test_remove_with_only_a_lane_filter_deletes_only_pending_jobs(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
+def test_remove_with_only_a_lane_filter_deletes_only_pending_jobs(
+    mq: EchoMQ, shop: QueueFixture, run_cli: RunCli
+) -> None:
     ids = fill(mq, shop)
     assert run_cli("jobs", "--lane", "acme", "--remove", "--yes", "--json").json["jobs"] == 1
     assert shop.row(ids["pending in lane"]) == {}
@@ -116,7 +119,7 @@ def test_remove_with_only_a_lane_filter_deletes_only_pending_jobs(mq: EchoMQ, sh
     ],
 )
 def test_api_cli_and_dashboard_report_the_same_counts(
-    mq: EchoMQ, shop: Any, run_cli: Any, settings: Any, paused: bool, claimable: int, held: int
+    mq: EchoMQ, shop: QueueFixture, run_cli: RunCli, settings: Any, paused: bool, claimable: int, held: int
 ) -> None:
     fill(mq, shop)
     shop.run(workers.beat(shop.queue, "w", "{}"))
@@ -150,7 +153,9 @@ def test_api_cli_and_dashboard_report_the_same_counts(
     assert len(shop.run(jobs.claim_many(shop.queue, 10)).jobs) == claimable
 
 
-def test_unknown_job_name_in_a_lane_is_reported_as_a_queue_problem(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
+def test_unknown_job_name_in_a_lane_is_reported_as_a_queue_problem(
+    mq: EchoMQ, shop: QueueFixture, run_cli: RunCli
+) -> None:
     job_id = shop.lane("acme", "new")
     shop.run(workers.beat(shop.queue, "w", json.dumps({"jobs": ["old"]})))
     info = mq.queue(shop.queue).info()
@@ -159,7 +164,9 @@ def test_unknown_job_name_in_a_lane_is_reported_as_a_queue_problem(mq: EchoMQ, s
     assert "No worker knows the name new" in page(mq, "")
 
 
-def test_invalid_stored_limits_are_reported_as_none_by_api_and_cli(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
+def test_invalid_stored_limits_are_reported_as_none_by_api_and_cli(
+    mq: EchoMQ, shop: QueueFixture, run_cli: RunCli
+) -> None:
     shop.put()
     shop.raw.execute("HSET", shop.keys.meta, "concurrency", -1, "max", 5, "period_ms", 2**50)
     info, settings = mq.queue(shop.queue).info(), run_cli("set", shop.queue, "--json").json["settings"]

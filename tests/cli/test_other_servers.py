@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any
 
 import pytest
 
@@ -15,6 +14,7 @@ from echomq.dashboard.routes import PAGES
 from echomq.protocol import queue_index
 from echomq.protocol.keys import keys
 from support import shop
+from support.cli_fixtures import RunCli
 from support.deployments.cluster import ClusterServers
 from support.deployments.managed import NO_ADMIN, RENAMED, within_limits
 from support.servers import Server
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.deadline(120)
 QUEUES = sorted((*shop.SERVED, "webhooks"))
 
 
-def tour(url: str, run_cli: Any) -> str:
+def tour(url: str, run_cli: RunCli) -> str:
     """Use all parts of the product, and return the dashboard's page about the server."""
 
     def out(line: str, code: int = 0) -> str:
@@ -70,7 +70,7 @@ def tour(url: str, run_cli: Any) -> str:
 
 
 @pytest.mark.slow
-def test_api_cli_and_dashboard_work_on_a_cluster(cluster: ClusterServers, run_cli: Any) -> None:
+def test_api_cli_and_dashboard_work_on_a_cluster(cluster: ClusterServers, run_cli: RunCli) -> None:
     for node in cluster.primaries:
         node.execute("CONFIG", "RESETSTAT")
     page = tour(cluster.url, run_cli)
@@ -82,7 +82,7 @@ def test_api_cli_and_dashboard_work_on_a_cluster(cluster: ClusterServers, run_cl
 
 
 @pytest.mark.slow
-def test_api_cli_and_dashboard_work_on_a_cluster_as_a_non_admin_user(cluster: ClusterServers, run_cli: Any) -> None:
+def test_api_cli_and_dashboard_work_on_a_cluster_as_a_non_admin_user(cluster: ClusterServers, run_cli: RunCli) -> None:
     for node in cluster.nodes:
         node.execute("ACL", "SETUSER", "shop", *NO_ADMIN)
     assert "does not allow this user to run INFO" in tour(f"valkey://shop:pw@{cluster.nodes[-1].address}", run_cli)
@@ -90,7 +90,7 @@ def test_api_cli_and_dashboard_work_on_a_cluster_as_a_non_admin_user(cluster: Cl
 
 @pytest.mark.slow
 def test_api_cli_and_dashboard_work_with_admin_commands_disabled(
-    start_server: Callable[..., Server], run_cli: Any
+    start_server: Callable[..., Server], run_cli: RunCli
 ) -> None:
     server = start_server(options=RENAMED, module=False)
     with within_limits(server):
@@ -139,7 +139,7 @@ def test_unindexed_queues_are_found_on_every_primary(cluster: ClusterServers, mo
         assert first < last == old | new
 
 
-def test_the_audit_finds_children_on_other_primaries(cluster: ClusterServers, run_cli: Any) -> None:
+def test_the_audit_finds_children_on_other_primaries(cluster: ClusterServers, run_cli: RunCli) -> None:
     home, *others = map(cluster.queue_on, cluster.primaries)
     with connect(cluster.url) as conn:
         conn.run(flows.add(flows.Node(home, mint(), b"", tuple(flows.Node(queue, mint(), b"") for queue in others))))

@@ -10,6 +10,7 @@ import pytest
 from echomq import EchoMQ
 from echomq.cli import program
 from echomq.identity.minter import mint
+from support.cli_fixtures import QueueFixture, RunCli
 
 NOWHERE = "unix:///nowhere/echomq.sock"
 APP = EchoMQ(NOWHERE)
@@ -41,7 +42,7 @@ def error_of(result: Any, code: int) -> dict[str, Any]:
     return document
 
 
-def test_argument_table_covers_every_command_with_a_json_flag(run_cli: Any) -> None:
+def test_argument_table_covers_every_command_with_a_json_flag(run_cli: RunCli) -> None:
     assert {
         name
         for name in (*program.COMMANDS, "stats", "running", "dead", "drain")
@@ -51,7 +52,7 @@ def test_argument_table_covers_every_command_with_a_json_flag(run_cli: Any) -> N
 
 @pytest.mark.table
 @pytest.mark.parametrize("command", [name for name in ARGUMENTS if name not in ("demo", "cron")])
-def test_unreachable_server_is_reported_in_json(command: str, run_cli: Any) -> None:
+def test_unreachable_server_is_reported_in_json(command: str, run_cli: RunCli) -> None:
     reply = error_of(run_cli(command, *ARGUMENTS[command], "--json"), 1)
     assert reply["kind"] == "ConnectError"
     assert "nowhere" in reply["error"]
@@ -60,22 +61,22 @@ def test_unreachable_server_is_reported_in_json(command: str, run_cli: Any) -> N
 @pytest.mark.table
 @pytest.mark.parametrize("command", ARGUMENTS)
 @pytest.mark.parametrize("wrong", [("--no-such-option",), ("a", "b", "c", "d")])
-def test_a_wrong_command_line_is_reported_in_json(command: str, wrong: tuple[str, ...], run_cli: Any) -> None:
+def test_a_wrong_command_line_is_reported_in_json(command: str, wrong: tuple[str, ...], run_cli: RunCli) -> None:
     if command in ("health", "copy") and wrong[0] == "a":
         return  # it takes any number of queues
     error_of(run_cli(command, *ARGUMENTS[command], *wrong, "--json"), 2)
 
 
-def test_missing_demo_folder_is_reported_in_json(run_cli: Any) -> None:
+def test_missing_demo_folder_is_reported_in_json(run_cli: RunCli) -> None:
     assert "/nowhere" in error_of(run_cli("demo", "/nowhere", "--json"), 2)["error"]
 
 
-def test_a_missing_argument_is_reported_in_json(run_cli: Any) -> None:
+def test_a_missing_argument_is_reported_in_json(run_cli: RunCli) -> None:
     assert "QUEUE" in error_of(run_cli("drain", "--json"), 2)["error"]
 
 
 @pytest.mark.parametrize("command", [name for name in ARGUMENTS if ARGUMENTS[name][:1] == ("q",)])
-def test_a_queue_that_does_not_exist_is_reported_in_json(command: str, run_cli: Any, shop: Any) -> None:
+def test_a_queue_that_does_not_exist_is_reported_in_json(command: str, run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put()
     yes = ("--yes",) if "--yes" in ARGUMENTS[command] else ()
     reply = error_of(run_cli(command, "nosuchqueue", *yes, "--json"), 2)
@@ -95,7 +96,7 @@ def test_a_queue_that_does_not_exist_is_reported_in_json(command: str, run_cli: 
     ],
 )
 def test_destructive_commands_with_json_require_yes_instead_of_prompting(
-    argv: tuple[str, ...], run_cli: Any, shop: Any
+    argv: tuple[str, ...], run_cli: RunCli, shop: QueueFixture
 ) -> None:
     shop.put()
     shop.later()
@@ -111,14 +112,14 @@ def test_destructive_commands_with_json_require_yes_instead_of_prompting(
     assert "error" not in run_cli(command, shop.queue, *rest, "--json", "--yes").json
 
 
-def cancel_a_job(shop: Any) -> Any:
+def cancel_a_job(shop: QueueFixture) -> Any:
     """Cancel a job, which makes it dead."""
     from echomq.protocol.verbs import admin
 
     return admin.cancel_job(shop.queue, shop.put())
 
 
-def test_json_flag_keeps_help_as_text_and_prints_results_as_json(run_cli: Any, shop: Any) -> None:
+def test_json_flag_keeps_help_as_text_and_prints_results_as_json(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put()
     result = run_cli("drain", "--json", "--help")
     assert (result.code, "Examples:" in result.out) == (0, True)

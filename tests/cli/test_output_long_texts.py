@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any
-
+from support.cli_fixtures import QueueFixture, RunCli
 from support.long_texts import LONG, store_long_texts
 
 
-def test_long_stored_texts_are_truncated_unless_payload_is_requested(run_cli: Any, shop: Any) -> None:
+def test_long_stored_texts_are_truncated_unless_payload_is_requested(run_cli: RunCli, shop: QueueFixture) -> None:
     job_id = store_long_texts(shop.run, shop.queue)
     for command in ("jobs", "lanes", "schedules", "queues", "stats", "health", "job"):
         for form in ((), ("--json",)):

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from echomq import wire
+from support.cli_fixtures import RunCli
 
 ONE = ("jobs", "dead", "lanes", "schedules", "audit", "pause", "resume", "drain", "obliterate", "set")
 ANY = ("queues", "stats", "workers", "health")
@@ -14,7 +15,7 @@ JOB = "JOB0NgWEfAEJfs"
 
 
 @pytest.fixture
-def alone(run_cli: Any, monkeypatch: pytest.MonkeyPatch) -> Any:
+def alone(run_cli: RunCli, monkeypatch: pytest.MonkeyPatch) -> Any:
     """Like `run_cli`, but any attempt to connect fails the test."""
 
     def connect(*_: object, **__: object) -> None:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Any
 
 import pytest
 
 import echomq
+from support.cli_fixtures import RunCli
 from support.servers import Server
 from support.subprocesses import python
 
@@ -17,7 +17,7 @@ COMMANDS += ["pause", "resume", "drain", "obliterate", "set", "running", "failur
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_help_examples_use_only_existing_options(command: str, run_cli: Any) -> None:
+def test_help_examples_use_only_existing_options(command: str, run_cli: RunCli) -> None:
     result = run_cli(command, "--help")
     assert result.code == 0
     _, _, rest = result.out.partition("Examples:")
@@ -31,7 +31,7 @@ def test_help_examples_use_only_existing_options(command: str, run_cli: Any) -> 
 
 
 def test_wire_option_accepts_4_6_or_auto_and_6_needs_the_module(
-    run_cli: Any, start_server: Callable[..., Server]
+    run_cli: RunCli, start_server: Callable[..., Server]
 ) -> None:
     native, bare = start_server(module=True), start_server(module=False)
     for server, wire, code in (
@@ -49,7 +49,7 @@ def test_wire_option_accepts_4_6_or_auto_and_6_needs_the_module(
     )
 
 
-def test_main_help_lists_operator_commands_with_untruncated_summaries(run_cli: Any) -> None:
+def test_main_help_lists_operator_commands_with_untruncated_summaries(run_cli: RunCli) -> None:
     listed = dict(re.findall(r"^  (\w+)  +(.+)$", run_cli("--help").out.partition("\nRun:")[2], re.MULTILINE))
     assert set(COMMANDS) - set(listed) == {"stats", "running", "dead", "drain"}
     assert [name for name in listed if listed[name].endswith("...")] == []

@@ -15,6 +15,7 @@ from echomq.protocol import discovery, queue_index
 from echomq.protocol.keys import INDEX, INDEX_SCAN
 from echomq.protocol.verbs import admin, flows, jobs, lanes, workers
 from echomq.wire import aconnect, connect
+from support.cli_fixtures import QueueFixture, RunCli
 from support.consumer_scene import until
 from support.servers import Server
 
@@ -35,7 +36,7 @@ large = pytest.mark.leaves_unsound("keys of other programs")
 
 
 @large
-async def test_every_way_of_creating_a_queue_adds_it_to_the_index(server: Server, shop: Any) -> None:
+async def test_every_way_of_creating_a_queue_adds_it_to_the_index(server: Server, shop: QueueFixture) -> None:
     shop.run(jobs.enqueue("plain", mint(), b"x"))
     grow(shop.raw)
     shop.conn.admit("direct", mint(), b"x")
@@ -50,7 +51,7 @@ async def test_every_way_of_creating_a_queue_adds_it_to_the_index(server: Server
     assert shop.calls()["scan"] <= 5
 
 
-def test_connection_indexes_a_queue_only_once(shop: Any) -> None:
+def test_connection_indexes_a_queue_only_once(shop: QueueFixture) -> None:
     shop.forget_calls()
     for _ in range(3):
         shop.put()
@@ -60,7 +61,9 @@ def test_connection_indexes_a_queue_only_once(shop: Any) -> None:
 
 @pytest.mark.repeated
 @large
-def test_unindexed_queues_are_found_by_a_full_scan_first_then_incrementally(run_cli: Any, shop: Any) -> None:
+def test_unindexed_queues_are_found_by_a_full_scan_first_then_incrementally(
+    run_cli: RunCli, shop: QueueFixture
+) -> None:
     for n in range(20):
         send_as_older_client(shop.raw, f"old{n}")
     grow(shop.raw)
@@ -80,7 +83,7 @@ def test_unindexed_queues_are_found_by_a_full_scan_first_then_incrementally(run_
 
 @large
 async def test_worker_completes_the_queue_index_scan_in_the_background(
-    server: Server, shop: Any, monkeypatch: pytest.MonkeyPatch
+    server: Server, shop: QueueFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.app.worker.queue_scan.INTERVAL_MS", 10)
     send_as_older_client(shop.raw, "old")
@@ -101,7 +104,7 @@ async def test_worker_completes_the_queue_index_scan_in_the_background(
     assert {b"a", b"b", b"old"} <= set(shop.raw.execute("HKEYS", INDEX))
 
 
-def test_deleted_queue_is_hidden_at_once_and_removed_from_the_index_later(shop: Any) -> None:
+def test_deleted_queue_is_hidden_at_once_and_removed_from_the_index_later(shop: QueueFixture) -> None:
     shop.run(admin.pause_queue(shop.queue))
     shop.run(admin.obliterate(shop.queue))
     shop.raw.execute("HSET", INDEX, "long-gone", "1000 meta")
@@ -113,7 +116,7 @@ def test_deleted_queue_is_hidden_at_once_and_removed_from_the_index_later(shop: 
 @large
 @pytest.mark.parametrize("obstacle", ["replica", "full", "reader", "no access", "wrong type"])
 def test_queues_are_found_where_the_index_cannot_be_written(
-    start_server: Callable[..., Server], run_cli: Any, obstacle: str
+    start_server: Callable[..., Server], run_cli: RunCli, obstacle: str
 ) -> None:
     server = start_server()
     primary = start_server(tcp=True) if obstacle == "replica" else None
@@ -140,7 +143,7 @@ def test_queues_are_found_where_the_index_cannot_be_written(
 
 
 @pytest.mark.slow
-def test_lane_counts_are_sampled_for_many_lanes_unless_exact_is_given(run_cli: Any, shop: Any) -> None:
+def test_lane_counts_are_sampled_for_many_lanes_unless_exact_is_given(run_cli: RunCli, shop: QueueFixture) -> None:
     groups = [lanes.lane_id(str(n)) for n in range(1_100)]
     shop.run(lanes.limit(shop.queue, groups[0], 1))
     shop.run(lanes.pause(shop.queue, groups[1]))
@@ -158,7 +161,7 @@ def test_lane_counts_are_sampled_for_many_lanes_unless_exact_is_given(run_cli: A
 
 
 def test_single_job_among_many_paused_lanes_is_counted_despite_sampling(
-    run_cli: Any, shop: Any, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, shop: QueueFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.app.inspect.queues._SAMPLE", 1)
     shop.raw.execute("SADD", shop.keys.paused, *(lanes.lane_id(str(n)) for n in range(1_100)))
@@ -171,7 +174,7 @@ def test_single_job_among_many_paused_lanes_is_counted_despite_sampling(
 
 
 @pytest.mark.leaves_unsound("a flow that is still being added")
-def test_queue_with_only_a_partly_added_flow_exists(shop: Any) -> None:
+def test_queue_with_only_a_partly_added_flow_exists(shop: QueueFixture) -> None:
     children = tuple(flows.Node(shop.queue, mint(), b"") for _ in range(1_000))
     steps: Any = flows.add(flows.Node(shop.queue, mint(), b"", children=children))
     reply = None

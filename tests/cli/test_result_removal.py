@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any
 
 import pytest
 
@@ -14,6 +13,7 @@ from echomq.errors import ServerFullError
 from echomq.protocol.keys import keys
 from echomq.runtime.outcomes import Bury
 from support.apps import burst
+from support.cli_fixtures import RunCli
 from support.deployments.cluster import ClusterServers
 from support.servers import Server
 
@@ -27,7 +27,7 @@ def mq(server: Server, queue: str) -> Iterator[EchoMQ]:
 
 
 def test_removal_on_a_full_server_deletes_every_key_of_a_completed_job(
-    run_cli: Any, start_server: Callable[..., Server]
+    run_cli: RunCli, start_server: Callable[..., Server]
 ) -> None:
     server = start_server()
     with server.client() as client, EchoMQ(server.url) as mq:
@@ -44,7 +44,7 @@ def test_removal_on_a_full_server_deletes_every_key_of_a_completed_job(
             assert client.execute("KEYS", f"emq:{{default}}:{pattern}") == []
 
 
-def test_question_names_the_consequences_and_declining_deletes_nothing(run_cli: Any, mq: EchoMQ, queue: str) -> None:
+def test_question_names_the_consequences_and_declining_deletes_nothing(run_cli: RunCli, mq: EchoMQ, queue: str) -> None:
     job = mq.job(name="work")(lambda: 1).enqueue()
     burst(mq)
     result = run_cli(*REMOVE, queue, answer="n\n")
@@ -60,7 +60,7 @@ def test_question_names_the_consequences_and_declining_deletes_nothing(run_cli: 
     assert job.state() == "absent"
 
 
-def test_own_id_is_freed_and_a_live_job_that_reuses_it_keeps_it(run_cli: Any, mq: EchoMQ) -> None:
+def test_own_id_is_freed_and_a_live_job_that_reuses_it_keeps_it(run_cli: RunCli, mq: EchoMQ) -> None:
     work = mq.job(name="work")(lambda: 1)
     first = work.options(own_id="order").enqueue()
     burst(mq)
@@ -73,7 +73,7 @@ def test_own_id_is_freed_and_a_live_job_that_reuses_it_keeps_it(run_cli: Any, mq
     assert work.options(own_id="order").enqueue().id == second.id
 
 
-def test_filter_deletes_only_results_that_are_known_to_match(run_cli: Any, mq: EchoMQ) -> None:
+def test_filter_deletes_only_results_that_are_known_to_match(run_cli: RunCli, mq: EchoMQ) -> None:
     kept, plain = mq.job(name="kept", keep_info=True)(lambda who: who), mq.job(name="plain")(lambda who: who)
     sent = [kept.enqueue("ada@shop"), kept.enqueue("bob@shop"), plain.enqueue("ada@shop")]
     burst(mq)
@@ -84,7 +84,7 @@ def test_filter_deletes_only_results_that_are_known_to_match(run_cli: Any, mq: E
     assert [job.state() for job in sent] == ["absent", "absent", "completed"]
 
 
-def test_most_deletes_the_newest_results_and_reverse_the_oldest(run_cli: Any, mq: EchoMQ) -> None:
+def test_most_deletes_the_newest_results_and_reverse_the_oldest(run_cli: RunCli, mq: EchoMQ) -> None:
     work = mq.job(name="work")(lambda: 1)
     sent = [work.enqueue() for _ in range(4)]
     burst(mq)
@@ -93,14 +93,14 @@ def test_most_deletes_the_newest_results_and_reverse_the_oldest(run_cli: Any, mq
     assert [job.state() for job in sent] == ["absent", "completed", "absent", "absent"]
 
 
-def test_mixed_states_and_remove_in_python_keep_results(run_cli: Any, mq: EchoMQ) -> None:
+def test_mixed_states_and_remove_in_python_keep_results(run_cli: RunCli, mq: EchoMQ) -> None:
     job = mq.job(name="work", keep_info=True)(lambda: 1).enqueue()
     burst(mq)
     assert run_cli(*REMOVE, "--state", "dead", "--yes").lines == ["0 jobs removed"]
     assert (job.remove(), job.state()) == (False, "completed")
 
 
-def test_waiting_parent_and_callback_still_get_a_deleted_result(run_cli: Any, mq: EchoMQ, queue: str) -> None:
+def test_waiting_parent_and_callback_still_get_a_deleted_result(run_cli: RunCli, mq: EchoMQ, queue: str) -> None:
     later, seen = f"{queue}-later", []
     callback = mq.job(name="callback")(lambda success: seen.append(success["result"]))
     first = mq.job(name="first", on_success=callback.options(queue=later))(lambda: "x" * 1_000)
@@ -113,7 +113,7 @@ def test_waiting_parent_and_callback_still_get_a_deleted_result(run_cli: Any, mq
 
 
 @pytest.mark.slow
-def test_removal_covers_every_primary_of_a_cluster(run_cli: Any, cluster: ClusterServers) -> None:
+def test_removal_covers_every_primary_of_a_cluster(run_cli: RunCli, cluster: ClusterServers) -> None:
     queues = [cluster.queue_on(primary) for primary in cluster.primaries]
     with EchoMQ(cluster.url, queues=queues) as mq:
         work = mq.job(name="work")(lambda: 1)

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from echomq import EchoMQ
 from support.apps import burst
+from support.cli_fixtures import QueueFixture, RunCli
 from support.servers import Server
 
 HOUR_MS = 3_600_000
 
 
-def test_a_completed_job_is_found_and_sent_again(run_cli: Any, cli_server: Server, shop: Any) -> None:
+def test_a_completed_job_is_found_and_sent_again(run_cli: RunCli, cli_server: Server, shop: QueueFixture) -> None:
     shop.put("ship", order_id=0)
     empty = run_cli("jobs", "--state", "completed")
     assert (empty.code, "keep_info=True" in empty.err, " more bytes" in empty.err) == (0, True, True)
@@ -45,7 +44,7 @@ def test_a_completed_job_is_found_and_sent_again(run_cli: Any, cli_server: Serve
     assert run_cli("set", shop.queue, "--keep-completed", "3", "--json").json["settings"]["keep_completed"] == 3
 
 
-def test_since_and_until_select_dead_jobs_to_list_and_retry(run_cli: Any, shop: Any) -> None:
+def test_since_and_until_select_dead_jobs_to_list_and_retry(run_cli: RunCli, shop: QueueFixture) -> None:
     before, night, after = (shop.dead() for _ in range(3))
     for job_id, hours in ((before, 30), (night, 8)):
         shop.raw.execute("HSET", shop.keys.job(job_id), "died_ms", shop.raw.now_ms() - hours * HOUR_MS)
@@ -60,7 +59,7 @@ def test_since_and_until_select_dead_jobs_to_list_and_retry(run_cli: Any, shop: 
 
 @pytest.mark.slow
 def test_search_scans_all_jobs_and_shows_progress_on_a_terminal(
-    run_cli: Any, cli_server: Server, shop: Any, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, cli_server: Server, shop: QueueFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     needle = shop.dead("needle")
     with EchoMQ(cli_server.url, default_queue=shop.queue) as mq:

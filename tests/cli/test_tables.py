@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import Any
 
 import pytest
 from hypothesis import given
@@ -12,6 +11,7 @@ from rich.cells import cell_len
 
 from echomq.cli.tables import fitted
 from support import shop as made_up
+from support.cli_fixtures import RunCli
 from support.servers import Server
 
 
@@ -36,7 +36,7 @@ def test_table_fits_the_width_without_truncating_any_cell(rows: list[list[str]])
 
 
 @pytest.mark.slow
-def test_every_cli_table_fits_80_columns(run_cli: Any, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_cli_table_fits_80_columns(run_cli: RunCli, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     commands = ["queues", "queues --watch 1 --times 1", "failures", "history", "history --name shop.charge", "workers"]
     commands += ["lanes", "lanes imports", "schedules", "schedules mail --payload", "jobs", "jobs --payload"]
     commands += [f"jobs --state {each}" for each in ("active", "retrying", "dead", "awaiting_children", "completed")]

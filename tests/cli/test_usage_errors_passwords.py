@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
+
+from support.cli_fixtures import RunCli
 
 LINES = (
     "{}",
@@ -30,7 +30,7 @@ LINES = (
 @pytest.mark.parametrize(
     "rest", [":sesame@{}", "sesame@{}", "ada:open/'=sesame\\@@{}", "ada:open sesame@{}", "{}?password=sesame"]
 )
-def test_misplaced_url_password_is_never_printed(run_cli: Any, rest: str) -> None:
+def test_misplaced_url_password_is_never_printed(run_cli: RunCli, rest: str) -> None:
     url = "redis://" + rest.format("127.0.0.1:1/0")
     for line in LINES:
         for more in ((), ("--json",)):
@@ -39,5 +39,5 @@ def test_misplaced_url_password_is_never_printed(run_cli: Any, rest: str) -> Non
             assert "sesame" not in result.out + result.err, line
 
 
-def test_url_password_is_masked_in_an_echoed_filter(run_cli: Any) -> None:
+def test_url_password_is_masked_in_an_echoed_filter(run_cli: RunCli) -> None:
     assert "redis://***@127.0.0.1:1" in run_cli("history", "--name", "redis://:sesame@127.0.0.1:1").out

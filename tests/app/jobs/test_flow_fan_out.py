@@ -31,7 +31,7 @@ from support.servers import Server
 
 
 @pytest.fixture(params=["one queue", "two queues"])
-def shop(mq: EchoMQ, queue: str, request: pytest.FixtureRequest) -> Iterator[Any]:
+def shop(mq: EchoMQ, queue: str, request: pytest.FixtureRequest) -> Iterator[SimpleNamespace]:
     """`add` is in the app's default queue, `far` perhaps in another. Both fail while their `by` is in `broken`."""
     runs, broken = Counter(), set()
 
@@ -53,11 +53,11 @@ def shop(mq: EchoMQ, queue: str, request: pytest.FixtureRequest) -> Iterator[Any
     assert [breach for each in {queue, other} for breach in mq.run(audit(each))] == []
 
 
-def three(shop: Any) -> Any:
+def three(shop: SimpleNamespace) -> Any:
     return group(shop.add.s(previous(), 10), shop.far.s(previous(), 20), shop.add.s(previous(), 30))
 
 
-def test_a_chain_fans_out_and_in_again(mq: EchoMQ, queue: str, shop: Any) -> None:
+def test_a_chain_fans_out_and_in_again(mq: EchoMQ, queue: str, shop: SimpleNamespace) -> None:
     sent = chain(shop.far.s(0, 1), three(shop), shop.collect.s(results())).enqueue()
     assert [job.state() for job in sent].count(State.AWAITING_CHILDREN) == 4
     assert not mq.run(audit(queue))
@@ -65,19 +65,23 @@ def test_a_chain_fans_out_and_in_again(mq: EchoMQ, queue: str, shop: Any) -> Non
     assert (sent.get(10), shop.runs) == ([11, 21, 31], {1: 1, 10: 1, 20: 1, 30: 1})
 
 
-async def test_chain_that_ends_with_a_group_returns_one_handle_per_member(mq: EchoMQ, shop: Any, working: Any) -> None:
+async def test_chain_that_ends_with_a_group_returns_one_handle_per_member(
+    mq: EchoMQ, shop: SimpleNamespace, working: Any
+) -> None:
     handles = await chain(shop.add.s(0, 1), shop.far.s(previous(), 2), three(shop)).aenqueue()
     async with working():
         assert [await job.result(30) for job in handles] == [13, 23, 33]
 
 
-def test_chain_that_ends_with_a_group_can_be_the_children_of_a_chord(mq: EchoMQ, shop: Any) -> None:
+def test_chain_that_ends_with_a_group_can_be_the_children_of_a_chord(mq: EchoMQ, shop: SimpleNamespace) -> None:
     sent = chord(chain(shop.add.s(0, 1), three(shop)), shop.total.s(results())).enqueue()
     burst(mq)
     assert sent.get(10) == 63
 
 
-def test_dead_step_kills_all_later_steps_and_retrying_them_completes_the_chain(mq: EchoMQ, shop: Any) -> None:
+def test_dead_step_kills_all_later_steps_and_retrying_them_completes_the_chain(
+    mq: EchoMQ, shop: SimpleNamespace
+) -> None:
     shop.broken.add(1)
     middle = shop.total.options(queue=shop.far.queue).s(results())
     sent = chain(shop.add.s(0, 1), three(shop), middle, three(shop), shop.total.s(results())).enqueue()
@@ -90,14 +94,14 @@ def test_dead_step_kills_all_later_steps_and_retrying_them_completes_the_chain(m
     assert sent.get(10) == 3 * 63 + 60
 
 
-def test_failed_step_marked_may_fail_passes_none_to_every_group_member(mq: EchoMQ, shop: Any) -> None:
+def test_failed_step_marked_may_fail_passes_none_to_every_group_member(mq: EchoMQ, shop: SimpleNamespace) -> None:
     shop.broken.add(2)
     handles = chain(shop.add.s(0, 1), may_fail(shop.far.s(previous(), 2)), three(shop)).enqueue()
     burst(mq)
     assert [job.get(10) for job in handles] == [10, 20, 30]
 
 
-def test_retrying_a_dead_step_withdraws_its_undelivered_death_notices(mq: EchoMQ, shop: Any) -> None:
+def test_retrying_a_dead_step_withdraws_its_undelivered_death_notices(mq: EchoMQ, shop: SimpleNamespace) -> None:
     first, _, _ = (sent := chain(shop.add.s(0, 1), three(shop), shop.total.s(results())).enqueue()).children
     step = first.children[0].job
     step.cancel()
@@ -109,7 +113,7 @@ def test_retrying_a_dead_step_withdraws_its_undelivered_death_notices(mq: EchoMQ
 
 
 def test_obliterating_a_steps_queue_leaves_no_dependent_job_waiting(
-    mq: EchoMQ, queue: str, shop: Any, server: Server
+    mq: EchoMQ, queue: str, shop: SimpleNamespace, server: Server
 ) -> None:
     _, far, _ = chain(shop.add.s(0, 1), three(shop)).enqueue()
     mq.queue(queue).pause()
@@ -120,7 +124,7 @@ def test_obliterating_a_steps_queue_leaves_no_dependent_job_waiting(
 
 
 @pytest.mark.slow
-def test_long_chain_followed_by_a_wide_group_completes(mq: EchoMQ, shop: Any) -> None:
+def test_long_chain_followed_by_a_wide_group_completes(mq: EchoMQ, shop: SimpleNamespace) -> None:
     wide = group(shop.far.s(previous(), by) for by in range(1, 121))
     sent = chain(shop.add.s(0, 0), *[shop.add.s(previous(), 1) for _ in range(97)], wide, shop.total.s(results()))
     last = sent.enqueue()

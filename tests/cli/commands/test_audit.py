@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from echomq.protocol.verbs import lanes
+from support.cli_fixtures import QueueFixture, RunCli
 
 ACME = lanes.lane_id("acme")
 
 
-def test_audit_of_a_consistent_queue_reports_no_problems(run_cli: Any, shop: Any) -> None:
+def test_audit_of_a_consistent_queue_reports_no_problems(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.dead()
     shop.hold()
     shop.put()
@@ -22,7 +21,7 @@ def test_audit_of_a_consistent_queue_reports_no_problems(run_cli: Any, shop: Any
     assert run_cli("audit", shop.queue, "--json").json == {"queue": shop.queue, "breaches": []}
 
 
-def test_wrong_lane_counts_are_reported_and_repaired_with_mend_flag(run_cli: Any, shop: Any) -> None:
+def test_wrong_lane_counts_are_reported_and_repaired_with_mend_flag(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.lane("acme")
     shop.raw.execute("HSET", shop.keys.gactive, ACME, 5)
     shop.raw.execute("DEL", shop.keys.ring)
@@ -39,7 +38,7 @@ def test_wrong_lane_counts_are_reported_and_repaired_with_mend_flag(run_cli: Any
 
 
 @pytest.mark.leaves_unsound("a job in two places")
-def test_unrepairable_problem_is_reported_and_exits_1(run_cli: Any, shop: Any) -> None:
+def test_unrepairable_problem_is_reported_and_exits_1(run_cli: RunCli, shop: QueueFixture) -> None:
     job_id = shop.put()
     shop.raw.execute("ZADD", shop.keys.dead, 0, job_id)
     result = run_cli("audit", shop.queue, "--mend", "--json")

@@ -16,6 +16,7 @@ from conformance.breaks import BREAKS, damage
 from conformance.limits import lift_limits, patient_cli, unfinished_run
 from echomq.cli.commands.conformance import conformance
 from echomq.conformance import every
+from support.cli_fixtures import RunCli
 from support.embedded import IDLE, folder
 from support.known_keys import all_keys
 from support.servers import Server, wire_6
@@ -64,7 +65,7 @@ def test_run_stopped_by_a_signal_deletes_its_keys(server: Server, number: signal
         assert set(all_keys(client)) == {"{emq}:version"}
 
 
-def test_json_output_lists_the_scenarios_selected_with_only(run_cli: Any) -> None:
+def test_json_output_lists_the_scenarios_selected_with_only(run_cli: RunCli) -> None:
     done = run_cli("conformance", "--json", "--only", "stale", "--only", "claim")
     assert done.code == 0, done.err
     read: dict[str, Any] = json.loads(done.out)
@@ -98,7 +99,7 @@ def test_json_output_lists_the_scenarios_selected_with_only(run_cli: Any) -> Non
     ],
 )
 def test_errors_print_a_message_without_traceback_and_exit_nonzero(
-    run_cli: Any, argv: tuple[str, ...], code: int, message: str
+    run_cli: RunCli, argv: tuple[str, ...], code: int, message: str
 ) -> None:
     done = run_cli("conformance", *argv)
     assert (done.code, done.out) == (code, "")
@@ -106,7 +107,7 @@ def test_errors_print_a_message_without_traceback_and_exit_nonzero(
     assert "Traceback" not in done.err
 
 
-def test_wire_6_needs_the_module_and_auto_does_not(run_cli: Any, start_server: Callable[..., Server]) -> None:
+def test_wire_6_needs_the_module_and_auto_does_not(run_cli: RunCli, start_server: Callable[..., Server]) -> None:
     bare = start_server(module=False)
     done = run_cli("conformance", bare.url, "--wire", "6")
     assert (done.code, done.out) == (1, "")
@@ -136,7 +137,7 @@ def test_failed_scenario_prints_the_observed_result_and_exits_1(
     assert re.sub(r"JOB\w{11}", "", read["scenarios"][1]["seen"]) in re.sub(r"JOB\w{11}", "", second)
 
 
-def test_fence_option_accepts_a_server_with_another_version_key(run_cli: Any, server: Server) -> None:
+def test_fence_option_accepts_a_server_with_another_version_key(run_cli: RunCli, server: Server) -> None:
     with server.client() as client:
         client.execute("SET", "{emq}:version", "theirs:1.0.0")
     done = run_cli("conformance", server.url, "--only", "fence")

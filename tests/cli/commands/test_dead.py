@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from typing import Any
 
 import pytest
 
 from echomq.identity.minter import mint
 from echomq.protocol.verbs import admin
+from support.cli_fixtures import QueueFixture, RunCli
 
 HOUR_MS = 3_600_000
 
@@ -19,7 +19,7 @@ def ids(document: Any) -> list[str]:
 
 
 @pytest.fixture
-def dead_jobs(shop: Any) -> dict[str, str]:
+def dead_jobs(shop: QueueFixture) -> dict[str, str]:
     """Four dead jobs; the first two died long ago."""
     made = {
         "old send": shop.dead("send", "TimeoutError: slow"),
@@ -32,7 +32,9 @@ def dead_jobs(shop: Any) -> dict[str, str]:
     return made
 
 
-def test_dead_jobs_are_listed_with_error_and_time_of_death(run_cli: Any, shop: Any, dead_jobs: dict[str, str]) -> None:
+def test_dead_jobs_are_listed_with_error_and_time_of_death(
+    run_cli: RunCli, shop: QueueFixture, dead_jobs: dict[str, str]
+) -> None:
     reply = run_cli("dead", shop.queue, "--json").json
     assert ids(reply) == list(dead_jobs.values())
     assert reply["total"] == 4
@@ -57,7 +59,7 @@ def test_dead_jobs_are_listed_with_error_and_time_of_death(run_cli: Any, shop: A
     ],
 )
 def test_filters_select_the_same_jobs_for_listing_and_purge(
-    argv: tuple[str, ...], expected: list[str], run_cli: Any, shop: Any, dead_jobs: dict[str, str]
+    argv: tuple[str, ...], expected: list[str], run_cli: RunCli, shop: QueueFixture, dead_jobs: dict[str, str]
 ) -> None:
     meant = [dead_jobs[name] for name in expected]
     assert ids(run_cli("dead", shop.queue, "--json", *argv).json) == meant
@@ -68,7 +70,7 @@ def test_filters_select_the_same_jobs_for_listing_and_purge(
         assert shop.row(job_id) == {}
 
 
-def test_retry_acts_only_after_confirmation(run_cli: Any, shop: Any, dead_jobs: dict[str, str]) -> None:
+def test_retry_acts_only_after_confirmation(run_cli: RunCli, shop: QueueFixture, dead_jobs: dict[str, str]) -> None:
     result = run_cli("dead", shop.queue, "--retry", "--name", "send", answer="\n")
     assert result.code == 1
     assert f"Retry 3 dead jobs of queue {shop.queue} named 'send'?" in result.err
@@ -81,7 +83,7 @@ def test_retry_acts_only_after_confirmation(run_cli: Any, shop: Any, dead_jobs: 
 
 @pytest.mark.parametrize("action", ["--retry", "--purge"])
 def test_job_retried_elsewhere_during_the_prompt_is_skipped(
-    action: str, run_cli: Callable[..., Any], shop: Any, dead_jobs: dict[str, str]
+    action: str, run_cli: RunCli, shop: QueueFixture, dead_jobs: dict[str, str]
 ) -> None:
     retry = admin.reprocess_job(shop.queue, dead_jobs["send"])
     result = run_cli("dead", shop.queue, action, answer="y\n", meanwhile=lambda: shop.run(retry))
@@ -93,7 +95,7 @@ def test_job_retried_elsewhere_during_the_prompt_is_skipped(
 
 
 @pytest.mark.slow
-def test_purge_deletes_more_than_one_page_of_jobs(run_cli: Any, shop: Any) -> None:
+def test_purge_deletes_more_than_one_page_of_jobs(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.dead()
     # As another client's dead jobs: 1,200 rows at once.
     for job_id in [mint() for _ in range(1_200)]:
@@ -108,7 +110,7 @@ def test_purge_deletes_more_than_one_page_of_jobs(run_cli: Any, shop: Any) -> No
     assert shop.raw.execute("EXISTS", shop.keys.dead) == 0
 
 
-def test_no_prompt_without_dead_jobs(run_cli: Any, shop: Any) -> None:
+def test_no_prompt_without_dead_jobs(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put()
     result = run_cli("dead", shop.queue, "--purge")
     assert (result.code, result.err) == (0, "")
@@ -117,7 +119,7 @@ def test_no_prompt_without_dead_jobs(run_cli: Any, shop: Any) -> None:
 
 @pytest.mark.parametrize("span", ["2", "two hours", "-1h", "1y", "", "99999999999999w"])
 def test_invalid_older_than_exits_2_and_deletes_nothing(
-    span: str, run_cli: Any, shop: Any, dead_jobs: dict[str, str]
+    span: str, run_cli: RunCli, shop: QueueFixture, dead_jobs: dict[str, str]
 ) -> None:
     result = run_cli("dead", shop.queue, "--purge", "--yes", "--older-than", span)
     assert result.code == 2
@@ -125,13 +127,13 @@ def test_invalid_older_than_exits_2_and_deletes_nothing(
     assert shop.members(shop.keys.dead) == list(dead_jobs.values())
 
 
-def test_retry_and_purge_cannot_be_combined(run_cli: Any, shop: Any, dead_jobs: dict[str, str]) -> None:
+def test_retry_and_purge_cannot_be_combined(run_cli: RunCli, shop: QueueFixture, dead_jobs: dict[str, str]) -> None:
     assert run_cli("dead", shop.queue, "--retry", "--purge", "--yes").code == 2
     assert len(shop.members(shop.keys.dead)) == 4
 
 
 def test_without_a_queue_dead_jobs_are_listed_but_purge_is_refused(
-    run_cli: Any, shop: Any, dead_jobs: dict[str, str]
+    run_cli: RunCli, shop: QueueFixture, dead_jobs: dict[str, str]
 ) -> None:
     assert run_cli("dead", "--purge", "--yes").code == 2
     assert all(text in run_cli("dead").out for text in (shop.queue, "of 4 dead jobs", *dead_jobs.values()))

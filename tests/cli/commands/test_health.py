@@ -14,11 +14,12 @@ from typing import Any
 import pytest
 
 from echomq.protocol.verbs import admin, copying, jobs, lanes, workers
+from support.cli_fixtures import QueueFixture, RunCli
 from support.servers import wait_until
 from support.subprocesses import SOURCE
 
 
-def notes_of(run_cli: Any, queue: str) -> str:
+def notes_of(run_cli: RunCli, queue: str) -> str:
     """Return a queue's notes from `queues`, checking that `stats` agrees."""
     line = next(line for line in run_cli("queues").lines if line.startswith(queue))
     (fact,) = (line for line in run_cli("stats", queue).lines if line.startswith("notes:"))
@@ -31,23 +32,23 @@ def _without_ages(text: str) -> str:
     return text.split("(oldest")[0]
 
 
-def seen(run_cli: Any, queue: str) -> Any:
+def seen(run_cli: RunCli, queue: str) -> Any:
     (each,) = run_cli("stats", queue, "--json").json["queues"]
     return each
 
 
-def fill(shop: Any, text: str, n: int = 1) -> None:
+def fill(shop: QueueFixture, text: str, n: int = 1) -> None:
     for _ in range(n):
         shop.lane(text)
 
 
-def pause_lane(shop: Any) -> str:
+def pause_lane(shop: QueueFixture) -> str:
     fill(shop, "acme", 3)
     shop.run(lanes.pause(shop.queue, lanes.lane_id("acme")))
     return "3 blocked in 1 paused lane "
 
 
-def fill_lanes(shop: Any) -> str:
+def fill_lanes(shop: QueueFixture) -> str:
     for text in ("acme", "zeta"):
         fill(shop, text, 3)
         shop.run(lanes.limit(shop.queue, lanes.lane_id(text), 1))
@@ -56,21 +57,21 @@ def fill_lanes(shop: Any) -> str:
     return "4 blocked in 2 lanes at their limit "
 
 
-def pause_queue(shop: Any) -> str:
+def pause_queue(shop: QueueFixture) -> str:
     shop.put()
     fill(shop, "acme", 2)
     shop.run(admin.pause_queue(shop.queue))
     return "paused, 3 blocked by the pause "
 
 
-def reach_ceiling(shop: Any) -> str:
+def reach_ceiling(shop: QueueFixture) -> str:
     shop.hold()
     shop.put()
     shop.run(admin.set_ceiling(shop.queue, 1))
     return "1 blocked by the concurrency limit of 1 "
 
 
-def spend_rate(shop: Any) -> str:
+def spend_rate(shop: QueueFixture) -> str:
     shop.run(admin.set_rate(shop.queue, 1, period_ms=3_600_000))
     shop.hold()
     shop.put()
@@ -80,7 +81,7 @@ def spend_rate(shop: Any) -> str:
 @pytest.mark.table
 @pytest.mark.parametrize("hold", [pause_lane, fill_lanes, pause_queue, reach_ceiling, spend_rate])
 def test_blocked_jobs_are_reported_with_the_reason(
-    hold: Callable[[Any], str], run_cli: Any, shop: Any, stopped_clock: Any
+    hold: Callable[[Any], str], run_cli: RunCli, shop: QueueFixture, stopped_clock: Any
 ) -> None:
     shop.run(workers.beat(shop.queue, "w", b"{}"))
     result = hold(shop)
@@ -96,7 +97,7 @@ def test_blocked_jobs_are_reported_with_the_reason(
     assert result.removeprefix("paused, ") in health.out
 
 
-def test_oldest_job_statistic_ignores_blocked_jobs(run_cli: Any, shop: Any) -> None:
+def test_oldest_job_statistic_ignores_blocked_jobs(run_cli: RunCli, shop: QueueFixture) -> None:
     pause_lane(shop)
     claimable = shop.put()
     each = seen(run_cli, shop.queue)
@@ -106,7 +107,7 @@ def test_oldest_job_statistic_ignores_blocked_jobs(run_cli: Any, shop: Any) -> N
     assert held["oldest"] < claimable
 
 
-def test_claimable_jobs_are_not_blocked(run_cli: Any, shop: Any) -> None:
+def test_claimable_jobs_are_not_blocked(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.run(admin.set_ceiling(shop.queue, 2))
     shop.run(admin.set_rate(shop.queue, 3, period_ms=3_600_000))
     shop.hold()
@@ -117,13 +118,13 @@ def test_claimable_jobs_are_not_blocked(run_cli: Any, shop: Any) -> None:
     assert "blocked" not in run_cli("queues").out
 
 
-def frozen(shop: Any, *, silent_ms: int, in_hand: int = 3, **info: int) -> None:
+def frozen(shop: QueueFixture, *, silent_ms: int, in_hand: int = 3, **info: int) -> None:
     """Store an old heartbeat of a worker with active jobs."""
     shop.run(workers.beat(shop.queue, "w", json.dumps({"in_hand": in_hand, **info})))
     shop.raw.execute("ZADD", shop.keys.workers, shop.raw.now_ms() - silent_ms, "w")
 
 
-def lapse(shop: Any, n: int = 3, *, ago_ms: int = 14_000) -> None:
+def lapse(shop: QueueFixture, n: int = 3, *, ago_ms: int = 14_000) -> None:
     for _ in range(n):
         job_id, _ = shop.hold()
         shop.raw.execute("ZADD", shop.keys.active, shop.raw.now_ms() - ago_ms, job_id)
@@ -144,7 +145,7 @@ def lapse(shop: Any, n: int = 3, *, ago_ms: int = 14_000) -> None:
 )
 @pytest.mark.usefixtures("stopped_clock")
 def test_worker_counts_as_alive_only_while_its_heartbeat_is_recent(
-    about: dict[str, int], alive: bool, run_cli: Any, shop: Any
+    about: dict[str, int], alive: bool, run_cli: RunCli, shop: QueueFixture
 ) -> None:
     shop.put()
     frozen(shop, **about)
@@ -156,7 +157,7 @@ def test_worker_counts_as_alive_only_while_its_heartbeat_is_recent(
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_expired_leases_make_health_exit_4_despite_a_live_worker(run_cli: Any, shop: Any) -> None:
+def test_expired_leases_make_health_exit_4_despite_a_live_worker(run_cli: RunCli, shop: QueueFixture) -> None:
     lapse(shop)
     shop.run(workers.beat(shop.queue, "other", b"{}"))
     result = run_cli("health", shop.queue)
@@ -167,7 +168,7 @@ def test_expired_leases_make_health_exit_4_despite_a_live_worker(run_cli: Any, s
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_expired_leases_are_reported_when_no_worker_is_alive(run_cli: Any, shop: Any) -> None:
+def test_expired_leases_are_reported_when_no_worker_is_alive(run_cli: RunCli, shop: QueueFixture) -> None:
     lapse(shop, 1)
     frozen(shop, silent_ms=45_000)
     result = run_cli("health", shop.queue)
@@ -200,7 +201,7 @@ if __name__ == "__main__":
 @pytest.mark.slow
 @pytest.mark.deadline(90)
 def test_frozen_worker_is_listed_as_silent_and_its_expired_lease_is_reported(
-    run_cli: Any, shop: Any, server: Any, tmp_path: Path
+    run_cli: RunCli, shop: QueueFixture, server: Any, tmp_path: Path
 ) -> None:
     (tmp_path / "tasks.py").write_text(TASKS.format(url=server.url, queue=shop.queue))
     shop.put("wait")
@@ -221,7 +222,7 @@ def test_frozen_worker_is_listed_as_silent_and_its_expired_lease_is_reported(
 
 
 def test_many_dead_jobs_are_reported_but_health_exits_0(
-    run_cli: Any, shop: Any, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, shop: QueueFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.protocol.views.queue_view.MANY_DEAD", 2)
     shop.dead()
@@ -232,7 +233,7 @@ def test_many_dead_jobs_are_reported_but_health_exits_0(
     assert run_cli("health", "--json").json["queues"][0]["dead_warning"] is None
 
 
-def test_health_mentions_an_incomplete_copy_and_keeps_its_exit_code(run_cli: Any, shop: Any) -> None:
+def test_health_mentions_an_incomplete_copy_and_keeps_its_exit_code(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.run(copying.mark_incomplete(shop.queue))
     shop.run(workers.beat(shop.queue, "worker", "{}"))
     for arguments in ((), ("--json",)):

@@ -13,6 +13,7 @@ from echomq import EchoMQ, QueueProblem, Worker
 from echomq.dashboard import dashboard_wsgi
 from echomq.errors import ServerFullError
 from echomq.protocol.verbs import workers
+from support.cli_fixtures import QueueFixture, RunCli
 from support.servers import Server, wait_until
 from support.web import by_wsgi
 
@@ -26,7 +27,7 @@ def page(mq: EchoMQ, text: str, path: str = "/") -> str:
 @pytest.mark.slow
 @pytest.mark.parametrize("idle_queues", [0, 9])
 def test_worker_with_timed_out_threads_in_every_slot_is_reported_as_stuck(
-    run_cli: Any, server: Server, queue: str, idle_queues: int
+    run_cli: RunCli, server: Server, queue: str, idle_queues: int
 ) -> None:
     others, release = [f"{queue}-{n}" for n in range(idle_queues)], Event()
     with EchoMQ(server.url, default_queue=queue, queues=others) as mq:
@@ -53,7 +54,9 @@ def test_worker_with_timed_out_threads_in_every_slot_is_reported_as_stuck(
             running.join()
 
 
-def test_stuck_worker_is_not_unhealthy_if_another_is_busy_or_the_queue_is_paused(run_cli: Any, shop: Any) -> None:
+def test_stuck_worker_is_not_unhealthy_if_another_is_busy_or_the_queue_is_paused(
+    run_cli: RunCli, shop: QueueFixture
+) -> None:
     def beat(name: str, **info: object) -> None:
         shop.run(workers.beat(shop.queue, name, json.dumps({"concurrency": 2, **info})))
 
@@ -69,7 +72,7 @@ def test_stuck_worker_is_not_unhealthy_if_another_is_busy_or_the_queue_is_paused
 
 
 def test_full_server_makes_health_exit_5_until_memory_is_freed(
-    run_cli: Any, start_server: Callable[..., Server]
+    run_cli: RunCli, start_server: Callable[..., Server]
 ) -> None:
     server = start_server()
     with EchoMQ(server.url) as mq, server.client() as raw:
@@ -89,7 +92,7 @@ def test_full_server_makes_health_exit_5_until_memory_is_freed(
         assert run_cli("health", "--url", server.url).code == 0
 
 
-def test_full_server_without_queues_makes_health_exit_5(run_cli: Any, start_server: Callable[..., Server]) -> None:
+def test_full_server_without_queues_makes_health_exit_5(run_cli: RunCli, start_server: Callable[..., Server]) -> None:
     server = start_server()
     with EchoMQ(server.url) as mq, server.client() as raw:
         assert mq.inspect.queues() == []

@@ -7,24 +7,25 @@ from typing import Any
 import pytest
 
 from echomq.protocol.verbs import admin, jobs
+from support.cli_fixtures import QueueFixture, RunCli
 
 
-def fail(shop: Any, held: tuple[str, str], error: str = "ConnectionError: away", most: int = 9) -> str:
+def fail(shop: QueueFixture, held: tuple[str, str], error: str = "ConnectionError: away", most: int = 9) -> str:
     shop.run(jobs.retry(shop.queue, *held, delay_ms=500_000, max_attempts=most, error=error))
     return held[0]
 
 
-def run_again(shop: Any, job_id: str) -> tuple[str, str]:
+def run_again(shop: QueueFixture, job_id: str) -> tuple[str, str]:
     shop.run(jobs.reschedule(shop.queue, job_id, delay_ms=0))
     shop.run(jobs.promote(shop.queue))
     return job_id, shop.run(jobs.claim(shop.queue)).token
 
 
-def failing(run_cli: Any) -> Any:
+def failing(run_cli: RunCli) -> Any:
     return run_cli("health", "--json").json["queues"][0]["failing"]
 
 
-def test_retrying_job_is_shown_by_health_queues_and_stats_with_exit_0(run_cli: Any, shop: Any) -> None:
+def test_retrying_job_is_shown_by_health_queues_and_stats_with_exit_0(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.later()
     job_id = fail(shop, shop.hold("call"))
     for command in (["health"], ["queues"], ["stats"], ["stats", shop.queue]):
@@ -35,7 +36,7 @@ def test_retrying_job_is_shown_by_health_queues_and_stats_with_exit_0(run_cli: A
     assert run_cli("queues", "--json").json["queues"][0]["failing"] == 1
 
 
-def test_job_with_most_failures_is_shown_in_health_and_listed_first(run_cli: Any, shop: Any) -> None:
+def test_job_with_most_failures_is_shown_in_health_and_listed_first(run_cli: RunCli, shop: QueueFixture) -> None:
     worst = fail(shop, run_again(shop, fail(shop, shop.hold())), "OSError: \x1b[2Jagain\nmore")
     other = fail(shop, shop.hold())
     (line,) = run_cli("health").lines
@@ -45,7 +46,9 @@ def test_job_with_most_failures_is_shown_in_health_and_listed_first(run_cli: Any
 
 
 @pytest.mark.parametrize("end", ["completed", "dead", "reprocessed", "removed"])
-def test_job_counts_as_failing_until_it_completes_dies_or_is_removed(run_cli: Any, shop: Any, end: str) -> None:
+def test_job_counts_as_failing_until_it_completes_dies_or_is_removed(
+    run_cli: RunCli, shop: QueueFixture, end: str
+) -> None:
     held = run_again(shop, fail(shop, shop.hold()))
     assert failing(run_cli) == 1
     if end == "completed":
@@ -60,7 +63,7 @@ def test_job_counts_as_failing_until_it_completes_dies_or_is_removed(run_cli: An
 
 
 @pytest.mark.repeated
-def test_at_most_200_failing_jobs_are_tracked_but_commands_reach_all(run_cli: Any, shop: Any) -> None:
+def test_at_most_200_failing_jobs_are_tracked_but_commands_reach_all(run_cli: RunCli, shop: QueueFixture) -> None:
     for _ in range(205):
         fail(shop, shop.hold())
     assert "200+ retrying" in run_cli("health").out

@@ -13,6 +13,7 @@ from echomq.app.inspect.health import LATE_MS
 from echomq.prometheus import Collector
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import admin, workers
+from support.cli_fixtures import QueueFixture, RunCli
 from support.servers import Server
 
 
@@ -22,11 +23,11 @@ def raised(url: str) -> list[tuple[str, str]]:
     return [(each.labels["queue"], each.labels["problem"]) for each in family.samples if each.value == 1]
 
 
-def serve(shop: Any, **info: object) -> None:
+def serve(shop: QueueFixture, **info: object) -> None:
     shop.run(workers.beat(shop.queue, "w", json.dumps({"concurrency": 1, **info})))
 
 
-def lapse(shop: Any) -> None:
+def lapse(shop: QueueFixture) -> None:
     job_id, _ = shop.hold()
     shop.raw.execute("ZADD", shop.keys.active, shop.raw.now_ms() - 10_000, job_id)
 
@@ -44,14 +45,16 @@ SCENES: dict[str, tuple[Callable[[Any], object], int, list[str]]] = {
 @pytest.mark.table
 @pytest.mark.parametrize("scene", SCENES)
 @pytest.mark.usefixtures("stopped_clock")
-def test_problem_gauge_matches_the_health_exit_code(run_cli: Any, shop: Any, cli_server: Server, scene: str) -> None:
+def test_problem_gauge_matches_the_health_exit_code(
+    run_cli: RunCli, shop: QueueFixture, cli_server: Server, scene: str
+) -> None:
     build, code, found = SCENES[scene]
     build(shop)
     assert (run_cli("health").code, raised(cli_server.url)) == (code, [(shop.queue, each) for each in found])
 
 
 def test_overdue_scheduled_job_sets_the_late_gauge_and_exits_4(
-    run_cli: Any, shop: Any, cli_server: Server, stopped_clock: Any
+    run_cli: RunCli, shop: QueueFixture, cli_server: Server, stopped_clock: Any
 ) -> None:
     shop.later(1_000)
     stopped_clock.move(shop.raw.now_ms() + 2 * LATE_MS, shop.raw.now_ms)
@@ -60,7 +63,9 @@ def test_overdue_scheduled_job_sets_the_late_gauge_and_exits_4(
 
 
 @pytest.mark.leaves_unsound("a key of the wrong type")
-def test_unreadable_queue_sets_the_unreadable_gauge_and_exits_1(run_cli: Any, shop: Any, cli_server: Server) -> None:
+def test_unreadable_queue_sets_the_unreadable_gauge_and_exits_1(
+    run_cli: RunCli, shop: QueueFixture, cli_server: Server
+) -> None:
     shop.later()
     shop.raw.execute("SET", keys("broken").dead, "in the way")
     shop.run(admin.pause_queue("broken"))
@@ -69,7 +74,7 @@ def test_unreadable_queue_sets_the_unreadable_gauge_and_exits_1(run_cli: Any, sh
 
 @pytest.mark.parametrize("queue", ["", "mail"])
 def test_full_server_sets_the_server_full_gauge_and_exits_5(
-    run_cli: Any, start_server: Callable[..., Server], queue: str
+    run_cli: RunCli, start_server: Callable[..., Server], queue: str
 ) -> None:
     server = start_server()
     if queue:

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from datetime import timedelta
-from typing import Any
 
 import pytest
 
 from echomq import EchoMQ, InvalidInputError, Worker, current_job
 from echomq.protocol.verbs import history
+from support.cli_fixtures import QueueFixture, RunCli
 from support.servers import Server, wait_until
 
 
-def test_history_reports_totals_per_job_name_and_period(run_cli: Any, shop: Any, server: Server) -> None:
+def test_history_reports_totals_per_job_name_and_period(run_cli: RunCli, shop: QueueFixture, server: Server) -> None:
     shop.put()
     assert run_cli("history").lines == ["no runs were recorded in the last hour"]
     send = history.Totals(3, 1, 0, runs=4, run_us=80_000, waits=2, wait_ms=6_000, max_run_us=50_000, max_wait_ms=5_000)
@@ -37,7 +37,7 @@ def test_history_reports_totals_per_job_name_and_period(run_cli: Any, shop: Any,
 
 
 def test_keep_info_option_records_the_worker_and_times_of_each_attempt(
-    run_cli: Any, server: Server, queue: str
+    run_cli: RunCli, server: Server, queue: str
 ) -> None:
     with EchoMQ(server.url, default_queue=queue, keep_info=True) as mq:
         running = []

@@ -10,13 +10,16 @@ import pytest
 
 from echomq.identity.minter import mint
 from echomq.protocol.verbs import admin, admission, flows, jobs, lanes, workers
+from support.cli_fixtures import QueueFixture, RunCli
 
 
 def facts(result: Any) -> dict[str, str]:
     return {name: value.strip() for name, _, value in (line.partition(":") for line in result.lines)}
 
 
-def test_a_job_is_found_in_whichever_queue_has_it(run_cli: Any, open_queue: Callable[[str], Any], queue: str) -> None:
+def test_a_job_is_found_in_whichever_queue_has_it(
+    run_cli: RunCli, open_queue: Callable[[str], Any], queue: str
+) -> None:
     shops = [open_queue(f"{queue}-{n}") for n in range(3)]
     for shop in shops:
         shop.put()
@@ -31,7 +34,7 @@ def test_a_job_is_found_in_whichever_queue_has_it(run_cli: Any, open_queue: Call
     assert run_cli("job", "USR0NgWEfAEJfs").code == 2
 
 
-def test_a_job_is_found_by_its_own_id(run_cli: Any, shop: Any) -> None:
+def test_a_job_is_found_by_its_own_id(run_cli: RunCli, shop: QueueFixture) -> None:
     payload = json.dumps({"v": 1, "job": "ship", "own_id": "order <17>"})
     shop.run(admission.admit(shop.queue, job_id := mint(), payload, own_id="order <17>"))
     seen = facts(shown := run_cli("job", "order <17>"))
@@ -42,7 +45,7 @@ def test_a_job_is_found_by_its_own_id(run_cli: Any, shop: Any) -> None:
     assert (result.code, "no job has it as its own id either" in " ".join(result.err.split())) == (2, True)
 
 
-def test_shared_child_lists_its_additional_parents(run_cli: Any, shop: Any) -> None:
+def test_shared_child_lists_its_additional_parents(run_cli: RunCli, shop: QueueFixture) -> None:
     first, second, child = mint(), mint(), mint()
     leader = flows.Node(shop.queue, first, b"p", (flows.Node(shop.queue, child, b"c"),))
     shop.run(flows.add_bulk([leader, flows.Node(shop.queue, second, b"p", shares_child=True)]))
@@ -50,7 +53,7 @@ def test_shared_child_lists_its_additional_parents(run_cli: Any, shop: Any) -> N
     assert (seen["other parents"], "also" in seen) == (f"{second} in queue {shop.queue}", False)
 
 
-def test_send_options_are_shown(run_cli: Any, shop: Any) -> None:
+def test_send_options_are_shown(run_cli: RunCli, shop: QueueFixture) -> None:
     options = {"max_attempts": 1_200, "timeout_ms": 90_000, "result_ttl_ms": 0, "expires_ms": 4_102_444_800_000}
     shop.run(jobs.enqueue(shop.queue, job_id := mint(), json.dumps({"v": 1, "job": "send", **options})))
     seen = facts(run_cli("job", job_id))
@@ -60,7 +63,7 @@ def test_send_options_are_shown(run_cli: Any, shop: Any) -> None:
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_active_job_shows_its_worker_progress_and_log_but_hides_arguments(run_cli: Any, shop: Any) -> None:
+def test_active_job_shows_its_worker_progress_and_log_but_hides_arguments(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put("send", "secret@example.org", subject="hush")
     job = shop.run(jobs.claim(shop.queue, lease_ms=60_000))
     assert job is not None
@@ -96,7 +99,9 @@ def test_active_job_shows_its_worker_progress_and_log_but_hides_arguments(run_cl
     assert "first" not in run_cli("job", job.id, "--logs", "1").out
 
 
-def test_flow_parent_shows_its_children_and_children_show_their_parent(run_cli: Any, shop: Any, queue: str) -> None:
+def test_flow_parent_shows_its_children_and_children_show_their_parent(
+    run_cli: RunCli, shop: QueueFixture, queue: str
+) -> None:
     parent, done, ignored, open_ = (mint() for _ in range(4))
     elsewhere = f"{queue}-elsewhere"
     children = (
@@ -125,7 +130,7 @@ def test_flow_parent_shows_its_children_and_children_show_their_parent(run_cli: 
     assert facts(run_cli("job", ignored))["parent"] == f"{parent}, which continues if this job dies"
 
 
-def test_job_with_only_a_stored_result_is_shown_as_completed(run_cli: Any, shop: Any) -> None:
+def test_job_with_only_a_stored_result_is_shown_as_completed(run_cli: RunCli, shop: QueueFixture) -> None:
     job_id = mint()
     shop.put()
     shop.raw.execute("SET", shop.keys.job(job_id) + ":result", '{"sum": 5}', "PX", 60_000)
@@ -136,7 +141,7 @@ def test_job_with_only_a_stored_result_is_shown_as_completed(run_cli: Any, shop:
     assert run_cli("job", job_id, "--json", "--payload").json["result"] == '{"sum": 5}'
 
 
-def test_a_dead_job_is_shown_with_its_whole_error_and_is_retried(run_cli: Any, shop: Any) -> None:
+def test_a_dead_job_is_shown_with_its_whole_error_and_is_retried(run_cli: RunCli, shop: QueueFixture) -> None:
     job_id = shop.dead(error="ValueError: no\n  at line 2")
     result = run_cli("job", job_id)
     assert "died" in facts(result)
@@ -149,7 +154,7 @@ def test_a_dead_job_is_shown_with_its_whole_error_and_is_retried(run_cli: Any, s
 
 @pytest.mark.parametrize(("children", "left"), [(1, "its child is"), (2, "its 2 children are")])
 def test_retried_parent_with_unfinished_children_awaits_them_again(
-    run_cli: Any, shop: Any, queue: str, children: int, left: str
+    run_cli: RunCli, shop: QueueFixture, queue: str, children: int, left: str
 ) -> None:
     parent, *ids = (mint() for _ in range(children + 1))
     shop.run(flows.add(flows.Node(queue, parent, b"{}", tuple(flows.Node(queue, each, b"{}") for each in ids))))
@@ -166,14 +171,14 @@ def test_retried_parent_with_unfinished_children_awaits_them_again(
             )
 
 
-def test_retry_of_a_job_that_is_not_dead_exits_1(run_cli: Any, shop: Any) -> None:
+def test_retry_of_a_job_that_is_not_dead_exits_1(run_cli: RunCli, shop: QueueFixture) -> None:
     job_id = shop.later()
     result = run_cli("job", job_id, "--retry")
     assert result.code == 1
     assert result.err == (f"echomq: job {job_id} of queue {shop.queue} is scheduled: only a dead job can be retried\n")
 
 
-def test_promote_makes_a_scheduled_job_due_now(run_cli: Any, shop: Any) -> None:
+def test_promote_makes_a_scheduled_job_due_now(run_cli: RunCli, shop: QueueFixture) -> None:
     job_id = shop.later()
     assert run_cli("job", job_id, "--promote").code == 0
     assert int(shop.raw.execute("ZSCORE", shop.keys.schedule, job_id)) <= shop.raw.now_ms()
@@ -182,7 +187,7 @@ def test_promote_makes_a_scheduled_job_due_now(run_cli: Any, shop: Any) -> None:
     assert (result.code, "is pending: only a scheduled job" in result.err) == (1, True)
 
 
-def test_at_and_after_move_a_delayed_job(run_cli: Any, shop: Any) -> None:
+def test_at_and_after_move_a_delayed_job(run_cli: RunCli, shop: QueueFixture) -> None:
     job_id = shop.later()
 
     def due_ms() -> int:
@@ -200,7 +205,7 @@ def test_at_and_after_move_a_delayed_job(run_cli: Any, shop: Any) -> None:
     assert (result.code, "is pending: only a delayed or retrying job" in result.err) == (1, True)
 
 
-def test_a_job_is_removed_unless_a_worker_holds_it(run_cli: Any, shop: Any) -> None:
+def test_a_job_is_removed_unless_a_worker_holds_it(run_cli: RunCli, shop: QueueFixture) -> None:
     gone = shop.lane("acme")
     assert run_cli("job", gone, "--remove").code == 0
     assert shop.row(gone) == {}
@@ -212,7 +217,7 @@ def test_a_job_is_removed_unless_a_worker_holds_it(run_cli: Any, shop: Any) -> N
     assert shop.row(held)["state"] == "active"
 
 
-def test_a_cancel_kills_a_pending_job_and_asks_an_active_one_to_stop(run_cli: Any, shop: Any) -> None:
+def test_a_cancel_kills_a_pending_job_and_asks_an_active_one_to_stop(run_cli: RunCli, shop: QueueFixture) -> None:
     held, _ = shop.hold()
     waiting = shop.put()
     reply = run_cli("job", waiting, "--cancel", "--reason", "wrong address", "--json").json
@@ -225,7 +230,7 @@ def test_a_cancel_kills_a_pending_job_and_asks_an_active_one_to_stop(run_cli: An
     assert shop.members(shop.keys.active) == [held]
 
 
-def test_conflicting_action_flags_exit_2(run_cli: Any, shop: Any) -> None:
+def test_conflicting_action_flags_exit_2(run_cli: RunCli, shop: QueueFixture) -> None:
     job_id = shop.put()
     result = run_cli("job", job_id, "--remove", "--cancel")
     assert result.err == "echomq: --remove and --cancel cannot be combined: pass only one\n"
@@ -235,7 +240,7 @@ def test_conflicting_action_flags_exit_2(run_cli: Any, shop: Any) -> None:
 
 
 @pytest.mark.parametrize("payload", [b"", b"\xff", b'{"v":9,"job":"x"}', b"x" * 100_000])
-def test_any_payload_can_be_shown(payload: bytes, run_cli: Any, shop: Any) -> None:
+def test_any_payload_can_be_shown(payload: bytes, run_cli: RunCli, shop: QueueFixture) -> None:
     job_id = mint()
     shop.run(jobs.enqueue(shop.queue, job_id, payload))
     for argv in ((), ("--payload",), ("--json",), ("--json", "--payload")):

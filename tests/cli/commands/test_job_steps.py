@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from echomq import EchoMQ
+from support.cli_fixtures import RunCli
 from support.resuming_order import BILL, ENTRIES, waiting_order
 from support.servers import Server
 
 
-def test_steps_are_listed_but_their_values_need_the_payload_flag(run_cli: Any, cli_server: Server, queue: str) -> None:
+def test_steps_are_listed_but_their_values_need_the_payload_flag(
+    run_cli: RunCli, cli_server: Server, queue: str
+) -> None:
     with EchoMQ(cli_server.url, default_queue=queue) as mq:
         job = waiting_order(mq)
     plain, whole = run_cli("job", job.id).out, run_cli("job", job.id, "--payload").out

@@ -8,13 +8,14 @@ import pytest
 
 from echomq.identity.minter import mint
 from echomq.protocol.verbs import flows, jobs, lanes
+from support.cli_fixtures import QueueFixture, RunCli
 
 
 def ids(document: Any) -> list[str]:
     return [job["id"] for job in document["jobs"]]
 
 
-def test_state_filter_lists_the_jobs_of_each_state_in_order(run_cli: Any, shop: Any) -> None:
+def test_state_filter_lists_the_jobs_of_each_state_in_order(run_cli: RunCli, shop: QueueFixture) -> None:
     dead = [shop.dead() for _ in range(2)]
     held, _ = shop.hold()
     flat = [shop.put() for _ in range(3)]
@@ -41,7 +42,7 @@ def test_state_filter_lists_the_jobs_of_each_state_in_order(run_cli: Any, shop: 
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_listing_shows_name_state_due_time_and_last_error(run_cli: Any, shop: Any) -> None:
+def test_listing_shows_name_state_due_time_and_last_error(run_cli: RunCli, shop: QueueFixture) -> None:
     job_id, token = shop.hold("send")
     call = jobs.retry(shop.queue, job_id, token, delay_ms=60_000, max_attempts=3, error="\n ValueError: no\nline 2\n")
     shop.run(call)
@@ -57,7 +58,7 @@ def test_listing_shows_name_state_due_time_and_last_error(run_cli: Any, shop: An
     assert row.endswith("ValueError: no")
 
 
-def test_payloads_are_shown_only_when_asked_for(run_cli: Any, shop: Any) -> None:
+def test_payloads_are_shown_only_when_asked_for(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put("send", "secret@example.org")
     shop.dead("boom")
     for argv in (("jobs", shop.queue), ("dead", shop.queue), ("queues",), ("stats", shop.queue)):
@@ -66,7 +67,7 @@ def test_payloads_are_shown_only_when_asked_for(run_cli: Any, shop: Any) -> None
     assert "secret@" in run_cli("jobs", shop.queue, "--payload", "--json").out
 
 
-def test_lane_filter_accepts_a_lane_name_or_id(run_cli: Any, shop: Any) -> None:
+def test_lane_filter_accepts_a_lane_name_or_id(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put()
     acme, zeta = shop.lane("acme"), shop.lane("zeta")
     assert ids(run_cli("jobs", shop.queue, "--lane", "acme", "--json").json) == [acme]
@@ -79,7 +80,7 @@ def test_lane_filter_accepts_a_lane_name_or_id(run_cli: Any, shop: Any) -> None:
 
 
 @pytest.mark.slow
-def test_limit_bounds_both_the_jobs_listed_and_the_jobs_read(run_cli: Any, shop: Any) -> None:
+def test_limit_bounds_both_the_jobs_listed_and_the_jobs_read(run_cli: RunCli, shop: QueueFixture) -> None:
     made = [mint() for _ in range(2_000)]
     shop.run(jobs.enqueue_many(shop.queue, [(job_id, b"x") for job_id in made]))
     shop.forget_calls()
@@ -88,7 +89,7 @@ def test_limit_bounds_both_the_jobs_listed_and_the_jobs_read(run_cli: Any, shop:
     assert len(ids(run_cli("jobs", shop.queue, "--limit", "1200", "--json").json)) == 1_200
 
 
-def test_name_filter_stops_at_the_scan_limit(run_cli: Any, shop: Any) -> None:
+def test_name_filter_stops_at_the_scan_limit(run_cli: RunCli, shop: QueueFixture) -> None:
     for _ in range(5):
         shop.put("send")
     needle = shop.put("needle")
@@ -102,7 +103,7 @@ def test_name_filter_stops_at_the_scan_limit(run_cli: Any, shop: Any) -> None:
     assert "2 listed that match, of 7 examined" in run_cli("jobs", shop.queue, "--name", "needle").out
 
 
-def test_job_name_is_read_from_a_truncated_long_payload(run_cli: Any, shop: Any) -> None:
+def test_job_name_is_read_from_a_truncated_long_payload(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put('na"me ü', "x" * 100_000)
     (job,) = run_cli("jobs", shop.queue, "--json").json["jobs"]
     assert job["name"] == 'na"me ü'
@@ -111,7 +112,7 @@ def test_job_name_is_read_from_a_truncated_long_payload(run_cli: Any, shop: Any)
     assert (len(job["payload"]), job["payload_cut"]) == (4_096, True)
 
 
-def test_jobs_with_foreign_payloads_are_listed_without_a_name(run_cli: Any, shop: Any) -> None:
+def test_jobs_with_foreign_payloads_are_listed_without_a_name(run_cli: RunCli, shop: QueueFixture) -> None:
     for payload in (b"", b"\xff\xfe", b"[]", b'{"job": 5}', b'{"v": 1, "job": ', b'"job"'):
         shop.run(jobs.enqueue(shop.queue, mint(), payload))
     reply = run_cli("jobs", shop.queue, "--payload", "--json").json["jobs"]
@@ -120,7 +121,7 @@ def test_jobs_with_foreign_payloads_are_listed_without_a_name(run_cli: Any, shop
     assert run_cli("jobs", shop.queue, "--payload").code == 0
 
 
-def test_parents_that_wait_for_children_are_listed_when_asked_for(run_cli: Any, shop: Any) -> None:
+def test_parents_that_wait_for_children_are_listed_when_asked_for(run_cli: RunCli, shop: QueueFixture) -> None:
     parent, child = mint(), mint()
     shop.run(flows.add(flows.Node(shop.queue, parent, b"{}", (flows.Node(shop.queue, child, b"{}"),))))
     assert ids(run_cli("jobs", shop.queue, "--json").json) == [child]
@@ -128,7 +129,7 @@ def test_parents_that_wait_for_children_are_listed_when_asked_for(run_cli: Any, 
     assert [(job["id"], job["state"]) for job in reply] == [(parent, "awaiting_children")]
 
 
-def test_unknown_state_error_suggests_the_nearest_state(run_cli: Any, shop: Any) -> None:
+def test_unknown_state_error_suggests_the_nearest_state(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put()
     result = run_cli("jobs", shop.queue, "--state", "schedule")
     assert result.code == 2
@@ -138,7 +139,7 @@ def test_unknown_state_error_suggests_the_nearest_state(run_cli: Any, shop: Any)
 
 
 @pytest.mark.leaves_unsound("a member without a row")
-def test_job_id_without_a_hash_is_listed_as_absent(run_cli: Any, shop: Any) -> None:
+def test_job_id_without_a_hash_is_listed_as_absent(run_cli: RunCli, shop: QueueFixture) -> None:
     job_id = shop.put()
     shop.raw.execute("DEL", shop.keys.job(job_id))
     shop.raw.execute("ZADD", shop.keys.pending, 0, b"\xff\x00stray")
@@ -147,7 +148,7 @@ def test_job_id_without_a_hash_is_listed_as_absent(run_cli: Any, shop: Any) -> N
 
 
 @pytest.mark.leaves_unsound("a row of another client's making")
-def test_job_with_malformed_fields_is_still_listed(run_cli: Any, shop: Any) -> None:
+def test_job_with_malformed_fields_is_still_listed(run_cli: RunCli, shop: QueueFixture) -> None:
     job_id = shop.put()
     shop.raw.execute("HSET", shop.keys.job(job_id), "group", "no lane", "attempts", "x", "last_error", b"\xff\x1b[2J")
     (job,) = run_cli("jobs", shop.queue, "--json").json["jobs"]
@@ -156,7 +157,9 @@ def test_job_with_malformed_fields_is_still_listed(run_cli: Any, shop: Any) -> N
 
 
 @pytest.mark.parametrize("blank", ["", " "])
-def test_action_with_a_blank_filter_exits_2_and_changes_nothing(run_cli: Any, shop: Any, blank: str) -> None:
+def test_action_with_a_blank_filter_exits_2_and_changes_nothing(
+    run_cli: RunCli, shop: QueueFixture, blank: str
+) -> None:
     dead, pending = shop.dead(), shop.put()
     for command in ("jobs --remove", "jobs --retry", "jobs --cancel", "dead --purge", "dead --retry"):
         for flag in ("--error", "--name", "--text" if command.startswith("jobs") else "--older-than"):

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from echomq import EchoMQ, State, Worker, current_job, flow
+from support.cli_fixtures import QueueFixture, RunCli
 from support.servers import Server
 
 
@@ -18,7 +19,7 @@ def mq(server: Server, queue: str) -> Iterator[EchoMQ]:
 
 
 @pytest.mark.parametrize("flag", ["--now", "--promote"])
-def test_promote_prompt_counts_the_sleeps_it_will_end(flag: str, run_cli: Any, mq: EchoMQ) -> None:
+def test_promote_prompt_counts_the_sleeps_it_will_end(flag: str, run_cli: RunCli, mq: EchoMQ) -> None:
     @mq.job(name="nap")
     async def nap() -> None:
         await current_job().asleep("night", hours=8)
@@ -32,7 +33,7 @@ def test_promote_prompt_counts_the_sleeps_it_will_end(flag: str, run_cli: Any, m
     assert (sleeper.state(), later.info().attempts) == (State.COMPLETED, 1)
 
 
-def test_retry_prompt_counts_related_flow_jobs_and_cancelled_jobs(run_cli: Any, mq: EchoMQ) -> None:
+def test_retry_prompt_counts_related_flow_jobs_and_cancelled_jobs(run_cli: RunCli, mq: EchoMQ) -> None:
     top, part = mq.job(name="top")(lambda: None), mq.job(name="part")(lambda: None)
     parent, child = flow(top.s(), [part.s()]).enqueue()
     child.cancel()
@@ -47,12 +48,12 @@ def test_retry_prompt_counts_related_flow_jobs_and_cancelled_jobs(run_cli: Any, 
     assert "also retried 1 other dead job in its flow" in run_cli("job", child.id, "--retry").out
 
 
-def test_name_filter_without_matches_hints_at_the_full_name(run_cli: Any, shop: Any) -> None:
+def test_name_filter_without_matches_hints_at_the_full_name(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put("tasks.charge")
     assert "--name takes a job's full name" in run_cli("jobs", "--name", "charge").err
 
 
-def test_lanes_and_schedules_commands_list_all_queues_by_default(run_cli: Any, mq: EchoMQ, open_queue: Any) -> None:
+def test_lanes_and_schedules_commands_list_all_queues_by_default(run_cli: RunCli, mq: EchoMQ, open_queue: Any) -> None:
     other, job = open_queue("other"), mq.job(name="job")(lambda: None)
     job.options(lane="few").enqueue()
     other.lane("many")
@@ -68,13 +69,13 @@ def test_lanes_and_schedules_commands_list_all_queues_by_default(run_cli: Any, m
     assert run_cli("schedules").lines[-1] == "listed 1 of 1 schedule in all queues"
 
 
-def test_action_prompt_and_result_show_the_since_time_in_utc(run_cli: Any, shop: Any) -> None:
+def test_action_prompt_and_result_show_the_since_time_in_utc(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put()
     night = ("jobs", "--since", "2020-01-04 22:00", "--tz", "Europe/Berlin")
     assert "(1 pending) since 2020-01-04 21:00:00 UTC?" in run_cli(*night, "--remove", answer="n\n").err
     assert run_cli(*night, "--retry").lines == ["0 jobs retried (since 2020-01-04 21:00:00 UTC)"]
 
 
-def test_error_filter_with_a_wildcard_and_no_matches_prints_a_hint(run_cli: Any, shop: Any) -> None:
+def test_error_filter_with_a_wildcard_and_no_matches_prints_a_hint(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put()
     assert "only if --error is a complete error" in run_cli("jobs", "--error", "order *", "--remove").err

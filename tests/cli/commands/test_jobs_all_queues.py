@@ -6,10 +6,11 @@ from dataclasses import fields
 from typing import Any
 
 from echomq import EchoMQ, workers
+from support.cli_fixtures import QueueFixture, RunCli
 from support.servers import Server
 
 
-def test_cursor_given_to_the_after_flag_continues_the_listing_across_queues(run_cli: Any, open_queue: Any) -> None:
+def test_cursor_given_to_the_after_flag_continues_the_listing_across_queues(run_cli: RunCli, open_queue: Any) -> None:
     sent = [open_queue(queue).put() for queue in "aab"]
     first = run_cli("jobs", "--limit", "1")
     assert first.lines[1].split()[:2] == ["a", sent[0]]
@@ -18,7 +19,7 @@ def test_cursor_given_to_the_after_flag_continues_the_listing_across_queues(run_
     assert ([job["id"] for job in rest["jobs"]], rest["next"], rest["total"]["pending"]) == (sent[1:], None, 3)
 
 
-def test_actions_by_name_confirm_the_count_and_spare_other_jobs(run_cli: Any, open_queue: Any) -> None:
+def test_actions_by_name_confirm_the_count_and_spare_other_jobs(run_cli: RunCli, open_queue: Any) -> None:
     a, b = open_queue("a"), open_queue("b")
     spared, _, _ = a.put("other"), a.put("send"), b.later(name="send")
     declined = run_cli("jobs", "--name", "send", "--cancel", answer="n\n")
@@ -33,7 +34,7 @@ def test_actions_by_name_confirm_the_count_and_spare_other_jobs(run_cli: Any, op
     assert [job["id"] for job in run_cli("jobs", "--json").json["jobs"]] == [spared]
 
 
-def test_running_and_failures_commands_list_their_job_ids(run_cli: Any, shop: Any) -> None:
+def test_running_and_failures_commands_list_their_job_ids(run_cli: RunCli, shop: QueueFixture) -> None:
     _, dead = shop.dead(), shop.dead()
     active, _ = shop.hold("film")
     shop.run(workers.beat(shop.queue, "one", f'{{"ids": ["{active}"]}}'))
@@ -43,7 +44,7 @@ def test_running_and_failures_commands_list_their_job_ids(run_cli: Any, shop: An
     assert "increase --scan" in run_cli("failures", "--scan", "1").err
 
 
-def test_json_field_names_match_the_python_api(run_cli: Any, shop: Any, server: Server) -> None:
+def test_json_field_names_match_the_python_api(run_cli: RunCli, shop: QueueFixture, server: Server) -> None:
     dead = shop.dead()
     shop.hold()
     shop.lane("acme")

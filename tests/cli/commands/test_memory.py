@@ -11,6 +11,7 @@ import pytest
 from echomq import EchoMQ
 from echomq.protocol import key_search
 from support.apps import burst
+from support.cli_fixtures import RunCli
 from support.deployments.cluster import ClusterServers
 from support.servers import Server
 
@@ -39,7 +40,7 @@ def add_results(node: Any, queue: str, count: int) -> None:
 
 
 def test_memory_shows_each_kind_on_a_full_server_with_the_documented_permissions(
-    run_cli: Any, start_server: Callable[..., Server]
+    run_cli: RunCli, start_server: Callable[..., Server]
 ) -> None:
     server = start_server(tcp=True)
     fill(server.url, "a*")
@@ -65,7 +66,7 @@ def test_memory_shows_each_kind_on_a_full_server_with_the_documented_permissions
 
 @pytest.mark.parametrize("command", ["memory", "scan"])
 def test_memory_says_so_if_the_server_denies_a_command(
-    run_cli: Any, start_server: Callable[..., Server], command: str
+    run_cli: RunCli, start_server: Callable[..., Server], command: str
 ) -> None:
     server = start_server(tcp=True)
     fill(server.url, "mail")
@@ -78,7 +79,7 @@ def test_memory_says_so_if_the_server_denies_a_command(
 
 @pytest.mark.leaves_unsound("the database has another program's keys")
 def test_memory_scales_up_a_bounded_sample_of_a_shared_database(
-    run_cli: Any, server: Server, queue: str, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, server: Server, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(key_search, "_MAX_PAGES", 4)
     with server.client() as client:
@@ -93,7 +94,7 @@ def test_memory_scales_up_a_bounded_sample_of_a_shared_database(
 @pytest.mark.slow
 @pytest.mark.leaves_unsound("the results have no expiry")
 def test_memory_covers_every_primary_and_slot_of_a_cluster(
-    run_cli: Any, cluster: ClusterServers, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, cluster: ClusterServers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(key_search, "_MAX_PAGES", 1)
     first, second, _ = cluster.primaries
@@ -107,7 +108,7 @@ def test_memory_covers_every_primary_and_slot_of_a_cluster(
     assert [found[queue][2] for queue in large] == pytest.approx([325, 325], rel=0.25)
 
 
-def test_error_for_a_very_long_unknown_queue_is_short(run_cli: Any, server: Server) -> None:
+def test_error_for_a_very_long_unknown_queue_is_short(run_cli: RunCli, server: Server) -> None:
     error = run_cli("memory", "x" * 100_000, "--url", server.url).err
     assert error.startswith("echomq: there is no queue 'xxx")
     assert len(error) < 1_000

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from echomq.identity.minter import mint
 from echomq.protocol.verbs import admin, flows, lanes, metrics, repeat
+from support.cli_fixtures import QueueFixture, RunCli
 
 
-def test_pause_sets_and_resume_clears_the_paused_flag(run_cli: Any, shop: Any) -> None:
+def test_pause_sets_and_resume_clears_the_paused_flag(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put()
     assert run_cli("pause", shop.queue, "--json").json == {"queue": shop.queue, "outcome": "paused"}
     assert shop.meta() == {"paused": "1"}
@@ -18,7 +17,7 @@ def test_pause_sets_and_resume_clears_the_paused_flag(run_cli: Any, shop: Any) -
     assert shop.meta() == {}
 
 
-def test_pausing_an_unknown_queue_requires_the_new_flag(run_cli: Any, shop: Any) -> None:
+def test_pausing_an_unknown_queue_requires_the_new_flag(run_cli: RunCli, shop: QueueFixture) -> None:
     result = run_cli("pause", shop.queue)
     assert result.code == 2
     assert "this server has no queues" in result.err
@@ -26,7 +25,7 @@ def test_pausing_an_unknown_queue_requires_the_new_flag(run_cli: Any, shop: Any)
     assert shop.meta() == {"paused": "1"}
 
 
-def test_drain_asks_first_and_deletes_only_pending_jobs_outside_lanes(run_cli: Any, shop: Any) -> None:
+def test_drain_asks_first_and_deletes_only_pending_jobs_outside_lanes(run_cli: RunCli, shop: QueueFixture) -> None:
     held, _ = shop.hold()
     doomed = [shop.put() for _ in range(3)]
     later, tenant = shop.later(), shop.lane("acme")
@@ -51,13 +50,13 @@ def test_drain_asks_first_and_deletes_only_pending_jobs_outside_lanes(run_cli: A
     assert shop.members(shop.keys.lane(lanes.lane_id("acme"))) == [tenant]
 
 
-def test_drain_does_not_prompt_when_there_is_nothing_to_delete(run_cli: Any, shop: Any) -> None:
+def test_drain_does_not_prompt_when_there_is_nothing_to_delete(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.later()
     result = run_cli("drain", shop.queue)
     assert (result.code, result.err) == (0, "")
 
 
-def test_obliterate_needs_a_paused_and_idle_queue(run_cli: Any, shop: Any) -> None:
+def test_obliterate_needs_a_paused_and_idle_queue(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.hold()
     result = run_cli("obliterate", shop.queue, "--yes")
     assert result.code == 1
@@ -72,7 +71,7 @@ def test_obliterate_needs_a_paused_and_idle_queue(run_cli: Any, shop: Any) -> No
 
 
 @pytest.mark.parametrize("answer", ["", "y\n", "yes\n", "Q\n"])
-def test_obliterate_requires_typing_the_queue_name(answer: str, run_cli: Any, shop: Any) -> None:
+def test_obliterate_requires_typing_the_queue_name(answer: str, run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put()
     shop.run(repeat.register(shop.queue, "r", every_ms=9_000, template=b"{}", first_run_ms=10**13))
     run_cli("pause", shop.queue)
@@ -86,7 +85,9 @@ def test_obliterate_requires_typing_the_queue_name(answer: str, run_cli: Any, sh
     assert shop.raw.execute("KEYS", "emq:{*") == []
 
 
-def test_queue_settings_can_be_shown_changed_and_cleared_with_the_set_command(run_cli: Any, shop: Any) -> None:
+def test_queue_settings_can_be_shown_changed_and_cleared_with_the_set_command(
+    run_cli: RunCli, shop: QueueFixture
+) -> None:
     shop.put()
     none = {"ceiling": None, "rate": None, "rate_period_ms": None, "keep_dead": None, "keep_dead_for_ms": None}
     none |= {"keep_completed": None}
@@ -124,7 +125,7 @@ def test_queue_settings_can_be_shown_changed_and_cleared_with_the_set_command(ru
     ],
 )
 def test_one_invalid_setting_exits_2_and_applies_no_settings(
-    option: str, value: str, hint: str, run_cli: Any, shop: Any
+    option: str, value: str, hint: str, run_cli: RunCli, shop: QueueFixture
 ) -> None:
     shop.put()
     result = run_cli("set", shop.queue, "--keep-dead-for", "1d", option, value)
@@ -147,7 +148,7 @@ def test_one_invalid_setting_exits_2_and_applies_no_settings(
     ],
 )
 def test_setting_that_deletes_dead_jobs_prompts_with_their_count(
-    limits: tuple[str, ...], doomed: int, run_cli: Any, shop: Any
+    limits: tuple[str, ...], doomed: int, run_cli: RunCli, shop: QueueFixture
 ) -> None:
     ids = [shop.dead() for _ in range(3)]
     shop.raw.execute("HSET", shop.keys.job(ids[1]), "died_ms", shop.raw.now_ms() - 7_200_000)
@@ -167,14 +168,14 @@ def test_setting_that_deletes_dead_jobs_prompts_with_their_count(
     assert len(shop.members(shop.keys.dead)) == 3 - doomed
 
 
-def test_setting_that_deletes_no_dead_jobs_does_not_prompt(run_cli: Any, shop: Any) -> None:
+def test_setting_that_deletes_no_dead_jobs_does_not_prompt(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.dead()
     assert run_cli("set", shop.queue, "--keep-dead", "1", "--keep-dead-for", "1h").err == ""
 
 
 @pytest.mark.parametrize("command", ["drain QUEUE --yes", "job ID --remove", "jobs QUEUE --remove --yes"])
 def test_deleting_a_child_kills_its_parent_in_another_queue_without_a_worker(
-    run_cli: Any, shop: Any, command: str
+    run_cli: RunCli, shop: QueueFixture, command: str
 ) -> None:
     child = flows.Node(shop.queue, mint(), b"c")
     parent = flows.Node(f"{shop.queue}-parents", mint(), b"p", (child,))

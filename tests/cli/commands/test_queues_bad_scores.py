@@ -14,6 +14,7 @@ from echomq.protocol.schedule_records import ScheduleDefinition
 from echomq.protocol.verbs import audit, cron, jobs, metrics, repeat, workers
 from echomq.protocol.verbs.repeat import Firing
 from echomq.protocol.views import job_details, job_view, job_walk, queue_view, schedule_view
+from support.cli_fixtures import QueueFixture, RunCli
 
 SCORES = ("inf", "-inf", "1.7e308", "-1.7e308", "9007199254740993", "253402300799999", "-62135596800000", "0.5")
 
@@ -21,7 +22,9 @@ SCORES = ("inf", "-inf", "1.7e308", "-1.7e308", "9007199254740993", "25340230079
 @pytest.mark.table
 @pytest.mark.leaves_unsound("the scores")
 @pytest.mark.parametrize("score", SCORES)
-def test_commands_and_views_tolerate_scores_that_are_not_valid_times(run_cli: Any, shop: Any, score: str) -> None:
+def test_commands_and_views_tolerate_scores_that_are_not_valid_times(
+    run_cli: RunCli, shop: QueueFixture, score: str
+) -> None:
     queue, k = shop.queue, shop.keys
     dead, (held, token), later = shop.dead(), shop.hold(), shop.later()
     shop.run(repeat.register(queue, "plain", every_ms=1_000, template=b"t", first_run_ms=1))
@@ -81,7 +84,7 @@ def test_commands_and_views_tolerate_scores_that_are_not_valid_times(run_cli: An
 
 @pytest.mark.parametrize("score", ["inf", "-inf", "1e300", "-1e300", "9e15"])
 def test_worker_entry_with_an_invalid_score_is_ignored_and_removed(
-    run_cli: Any, open_queue: Callable[[str], Any], queue: str, score: str
+    run_cli: RunCli, open_queue: Callable[[str], Any], queue: str, score: str
 ) -> None:
     shop = open_queue(queue)
     shop.put()

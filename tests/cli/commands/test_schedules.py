@@ -11,6 +11,7 @@ from echomq import EchoMQ, Every
 from echomq.identity.minter import mint
 from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleRecords
 from echomq.protocol.verbs import cron, repeat
+from support.cli_fixtures import QueueFixture, RunCli
 from support.colliding_proxy import take_id
 from support.schedule_syncs import sync
 from support.servers import Server
@@ -20,7 +21,7 @@ TEMPLATE = json.dumps({"v": 1, "job": "digest", "args": ["secret@example.org"], 
 
 
 @pytest.fixture
-def digest(shop: Any) -> int:
+def digest(shop: QueueFixture) -> int:
     """Register an hourly schedule and return its next run time."""
     at_ms: int = shop.raw.now_ms() + 90_000
     shop.run(repeat.register(shop.queue, "digest", every_ms=HOUR_MS, template=TEMPLATE, first_run_ms=at_ms))
@@ -28,7 +29,7 @@ def digest(shop: Any) -> int:
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_schedules_are_listed_in_order_of_next_run(run_cli: Any, shop: Any, digest: int) -> None:
+def test_schedules_are_listed_in_order_of_next_run(run_cli: RunCli, shop: QueueFixture, digest: int) -> None:
     late_ms = shop.raw.now_ms() - 7_000
     shop.run(repeat.register(shop.queue, "läte *?[", every_ms=1_500, template=b"x", first_run_ms=late_ms))
     reply = run_cli("schedules", shop.queue, "--json").json
@@ -47,14 +48,16 @@ def test_schedules_are_listed_in_order_of_next_run(run_cli: Any, shop: Any, dige
     assert len(run_cli("schedules", shop.queue, "--limit", "1", "--json").json["repeats"]) == 1
 
 
-def test_schedule_arguments_are_shown_only_with_the_payload_flag(run_cli: Any, shop: Any, digest: int) -> None:
+def test_schedule_arguments_are_shown_only_with_the_payload_flag(
+    run_cli: RunCli, shop: QueueFixture, digest: int
+) -> None:
     assert "secret@" not in run_cli("schedules", shop.queue).out + run_cli("schedules", shop.queue, "--json").out
     assert "secret@" in run_cli("schedules", shop.queue, "--payload").out
     assert run_cli("schedules", shop.queue, "--payload", "--json").json["repeats"][0]["payload"] == TEMPLATE
 
 
 def test_now_flag_gives_another_clients_schedule_a_new_id_if_the_first_is_taken(
-    run_cli: Any, shop: Any, server: Server, digest: int, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, shop: QueueFixture, server: Server, digest: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shop.raw.execute("HDEL", shop.keys.repeat_record("digest"), "every_ms")
     taken, free = ids = [mint(), mint()]
@@ -64,7 +67,9 @@ def test_now_flag_gives_another_clients_schedule_a_new_id_if_the_first_is_taken(
     assert shop.members(shop.keys.pending) == [free]
 
 
-def test_now_flag_enqueues_an_extra_run_and_keeps_the_next_run(run_cli: Any, shop: Any, digest: int) -> None:
+def test_now_flag_enqueues_an_extra_run_and_keeps_the_next_run(
+    run_cli: RunCli, shop: QueueFixture, digest: int
+) -> None:
     reply = run_cli("schedules", shop.queue, "digest", "--now", "--json").json
     assert shop.members(shop.keys.pending) == [reply["job"]]
     payload = json.loads(shop.row(reply["job"])["payload"])
@@ -74,14 +79,14 @@ def test_now_flag_enqueues_an_extra_run_and_keeps_the_next_run(run_cli: Any, sho
     assert int(shop.raw.execute("ZSCORE", shop.keys.repeat, "digest")) == digest
 
 
-def test_cancel_deletes_the_schedule(run_cli: Any, shop: Any, digest: int) -> None:
+def test_cancel_deletes_the_schedule(run_cli: RunCli, shop: QueueFixture, digest: int) -> None:
     assert run_cli("schedules", shop.queue, "digest", "--cancel").code == 0
     assert shop.raw.execute("EXISTS", shop.keys.repeat, shop.keys.repeat_record("digest")) == 0
     shop.put()
     assert run_cli("schedules", shop.queue).lines == [f"listed 0 of 0 schedules in queue {shop.queue}"]
 
 
-def test_unknown_schedule_error_suggests_the_nearest_name(run_cli: Any, shop: Any, digest: int) -> None:
+def test_unknown_schedule_error_suggests_the_nearest_name(run_cli: RunCli, shop: QueueFixture, digest: int) -> None:
     for argv in ((), ("--now",), ("--pause",), ("--resume",), ("--cancel",)):
         result = run_cli("schedules", shop.queue, "digests", *argv)
         assert result.code == 2
@@ -91,7 +96,7 @@ def test_unknown_schedule_error_suggests_the_nearest_name(run_cli: Any, shop: An
     assert shop.raw.execute("ZCARD", shop.keys.repeat) == 1
 
 
-def test_schedule_in_a_foreign_format_can_be_listed_run_and_cancelled(run_cli: Any, shop: Any) -> None:
+def test_schedule_in_a_foreign_format_can_be_listed_run_and_cancelled(run_cli: RunCli, shop: QueueFixture) -> None:
     at_ms = shop.raw.now_ms() + HOUR_MS
     shop.raw.execute(
         "HSET", shop.keys.cron + ":nightly", "spec", "30 2 * * *", "tz", "Europe/Berlin", "template", TEMPLATE
@@ -113,7 +118,7 @@ def test_schedule_in_a_foreign_format_can_be_listed_run_and_cancelled(run_cli: A
 NIGHTLY = ScheduleDefinition(TEMPLATE.encode(), line="30 2 * * *", tz="Europe/Berlin", overlap="skip", owner="shop")
 
 
-def nightly(shop: Any) -> int:
+def nightly(shop: QueueFixture) -> int:
     """Register a cron schedule and return its next run time."""
     # Off the whole minute, or this made-up slot could pass for one that a change of zone rules has moved.
     at_ms: int = shop.raw.now_ms() // 1_000 * 1_000 + 2 * HOUR_MS + 500
@@ -122,7 +127,7 @@ def nightly(shop: Any) -> int:
     return at_ms
 
 
-def test_a_schedule_lists_its_last_runs(run_cli: Any, shop: Any) -> None:
+def test_a_schedule_lists_its_last_runs(run_cli: RunCli, shop: QueueFixture) -> None:
     nightly(shop)
     first, second = (run_cli("schedules", shop.queue, "nightly", "--now", "--json").json["job"] for _ in range(2))
     run_cli("job", first, "--cancel")
@@ -132,7 +137,9 @@ def test_a_schedule_lists_its_last_runs(run_cli: Any, shop: Any) -> None:
     assert text.index("last runs") < text.index(f"pending: {second}") < text.index(f"died: {first}")
 
 
-def test_cron_schedule_is_listed_with_expression_zone_owner_and_last_run(run_cli: Any, shop: Any, digest: int) -> None:
+def test_cron_schedule_is_listed_with_expression_zone_owner_and_last_run(
+    run_cli: RunCli, shop: QueueFixture, digest: int
+) -> None:
     at_ms = nightly(shop)
     job_id = run_cli("schedules", shop.queue, "nightly", "--now", "--json").json["job"]
     hourly, reply = run_cli("schedules", shop.queue, "--json").json["repeats"]
@@ -148,7 +155,9 @@ def test_cron_schedule_is_listed_with_expression_zone_owner_and_last_run(run_cli
 
 
 @pytest.mark.parametrize("name", ["digest", "nightly"])
-def test_paused_schedule_has_no_next_run_until_resumed(run_cli: Any, shop: Any, digest: int, name: str) -> None:
+def test_paused_schedule_has_no_next_run_until_resumed(
+    run_cli: RunCli, shop: QueueFixture, digest: int, name: str
+) -> None:
     at_ms = {"digest": digest, "nightly": nightly(shop)}[name]
     assert run_cli("schedules", shop.queue, name, "--pause").lines == [
         f"schedule {name} of queue {shop.queue} is paused"
@@ -162,7 +171,7 @@ def test_paused_schedule_has_no_next_run_until_resumed(run_cli: Any, shop: Any, 
     assert abs(reply["next_run_ms"] - at_ms) <= 5
 
 
-def test_now_flag_exits_1_while_an_unfinished_run_holds_the_dedup_key(run_cli: Any, shop: Any) -> None:
+def test_now_flag_exits_1_while_an_unfinished_run_holds_the_dedup_key(run_cli: RunCli, shop: QueueFixture) -> None:
     once = ScheduleDefinition(TEMPLATE.encode(), every_ms=HOUR_MS, dedup="k")
     assert shop.run(cron.put(shop.queue, "once", once, ScheduleRecords(0, None, None), slot_ms=2**52, due_ms=2**52))
     assert run_cli("schedules", shop.queue, "once", "--now").code == 0
@@ -172,7 +181,7 @@ def test_now_flag_exits_1_while_an_unfinished_run_holds_the_dedup_key(run_cli: A
 
 
 @pytest.mark.leaves_unsound("a record that is none")
-def test_malformed_schedule_records_are_still_listed(run_cli: Any, shop: Any) -> None:
+def test_malformed_schedule_records_are_still_listed(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.raw.execute("ZADD", shop.keys.repeat, "inf", "endless", 1.5, b"\xff", 5, "string")
     shop.raw.execute("SET", shop.keys.repeat_record("string"), "x")
     reply = run_cli("schedules", shop.queue, "--json").json["repeats"]
@@ -182,12 +191,14 @@ def test_malformed_schedule_records_are_still_listed(run_cli: Any, shop: Any) ->
     assert result.code == 1
 
 
-def test_repeats_command_is_a_hidden_alias_of_the_schedules_command(run_cli: Any, shop: Any, digest: int) -> None:
+def test_repeats_command_is_a_hidden_alias_of_the_schedules_command(
+    run_cli: RunCli, shop: QueueFixture, digest: int
+) -> None:
     assert [each["name"] for each in run_cli("repeats", shop.queue, "--json").json["repeats"]] == ["digest"]
     assert "repeats" not in run_cli("--help").out
 
 
-def test_periodic_schedule_keeps_its_last_run_through_pause_and_resume(run_cli: Any, shop: Any) -> None:
+def test_periodic_schedule_keeps_its_last_run_through_pause_and_resume(run_cli: RunCli, shop: QueueFixture) -> None:
     def last() -> tuple[int, str]:
         (each,) = run_cli("schedules", shop.queue, "--json").json["schedules"]
         return each["last_run_ms"], each["last_job"]
@@ -203,7 +214,9 @@ def test_periodic_schedule_keeps_its_last_run_through_pause_and_resume(run_cli: 
         assert (last() == first) == (action != "--now")
 
 
-def test_renamed_schedule_is_listed_as_resting_under_its_old_name(run_cli: Any, shop: Any, server: Server) -> None:
+def test_renamed_schedule_is_listed_as_resting_under_its_old_name(
+    run_cli: RunCli, shop: QueueFixture, server: Server
+) -> None:
     for name in ("old", "new"):
         with EchoMQ(server.url, default_queue=shop.queue) as mq:
             mq.job(name="report", schedule=Every(hours=1, name=name))(lambda: None)
@@ -220,14 +233,14 @@ def test_renamed_schedule_is_listed_as_resting_under_its_old_name(run_cli: Any, 
 
 
 @pytest.fixture
-def sales(cli_server: Server, shop: Any) -> tuple[str, ...]:
+def sales(cli_server: Server, shop: QueueFixture) -> tuple[str, ...]:
     """The command that backfills a paused schedule at midnight in Tokyo."""
     with EchoMQ(cli_server.url, default_queue=shop.queue) as mq:
         mq.job(name="sales")(lambda: None).cron("@daily", name="sales", tz="Asia/Tokyo", paused=True).register()
     return "schedules", shop.queue, "sales", "--backfill"
 
 
-def test_backfill_parses_its_times_in_the_schedules_time_zone(run_cli: Any, shop: Any, sales: Any) -> None:
+def test_backfill_parses_its_times_in_the_schedules_time_zone(run_cli: RunCli, shop: QueueFixture, sales: Any) -> None:
     reply = run_cli(*sales, "2025-03-01", "2025-03-03", "--json").json
     assert (reply["action"], reply["lane"], reply["added"]) == ("backfill", "backfill:sales", 2)
     slots = [json.loads(shop.row(each["job"])["payload"])["slot_ms"] for each in reply["jobs"]]
@@ -242,7 +255,7 @@ def test_backfill_parses_its_times_in_the_schedules_time_zone(run_cli: Any, shop
     assert "no past scheduled time" in run_cli(*sales, "2999-01-01", "2999-02-01").out
 
 
-def test_invalid_backfill_arguments_exit_2_and_send_nothing(run_cli: Any, shop: Any, sales: Any) -> None:
+def test_invalid_backfill_arguments_exit_2_and_send_nothing(run_cli: RunCli, shop: QueueFixture, sales: Any) -> None:
     refused = {
         (*sales, "soon", "now"): "is not a time",
         (*sales, "1d", "2d"): "the end must be after the start",

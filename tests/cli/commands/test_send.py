@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from echomq import EchoMQ
+from support.cli_fixtures import QueueFixture, RunCli
 
 
 def mail(to: str, copies: int = 1, *, day: date | None = None, tags: tuple[int, ...] = (), loud: bool = False): ...
@@ -23,7 +24,7 @@ def anything(raw: bytes, *rest, **prices: float): ...
 
 
 @pytest.fixture
-def send(run_cli: Any, server: Any, shop: Any, monkeypatch: pytest.MonkeyPatch) -> Any:
+def send(run_cli: RunCli, server: Any, shop: QueueFixture, monkeypatch: pytest.MonkeyPatch) -> Any:
     mq = EchoMQ(server.url, default_queue=shop.queue, tz="Asia/Tokyo")
     mq.job(name="tasks.mail")(mail)
     mq.job(name="tasks.anything")(anything)
@@ -41,7 +42,7 @@ def send(run_cli: Any, server: Any, shop: Any, monkeypatch: pytest.MonkeyPatch) 
     ],
 )
 def test_arguments_are_converted_according_to_type_annotations(
-    send: Any, shop: Any, words: str, args: Any, kwargs: Any
+    send: Any, shop: QueueFixture, words: str, args: Any, kwargs: Any
 ) -> None:
     job_id = send("--json", *words.split()).json["id"]
     assert shop.members(shop.keys.pending) == [job_id]
@@ -49,7 +50,7 @@ def test_arguments_are_converted_according_to_type_annotations(
     assert (payload["args"], payload["kwargs"]) == (args, kwargs)
 
 
-def test_at_and_in_flags_schedule_the_job_for_later(send: Any, shop: Any) -> None:
+def test_at_and_in_flags_schedule_the_job_for_later(send: Any, shop: QueueFixture) -> None:
     assert "Sat 2070-01-04 09:00:00 JST" in send("mail", "a", "--at", "2070-01-04 9:00").out
     (job_id,) = shop.members(shop.keys.schedule)
     assert (
@@ -62,7 +63,7 @@ def test_at_and_in_flags_schedule_the_job_for_later(send: Any, shop: Any) -> Non
     assert "the job is due immediately" in send("mail", "a", "--at", "2020-01-01").err
 
 
-def test_debounce_throttle_and_meta_flags_apply_to_the_sent_job(send: Any, shop: Any) -> None:
+def test_debounce_throttle_and_meta_flags_apply_to_the_sent_job(send: Any, shop: QueueFixture) -> None:
     debounced = ("--debounce", "page:7", "1h", "--max-wait", "2h")
     job_id = send("mail", "a", *debounced, "--json").json["id"]
     assert (
@@ -74,7 +75,7 @@ def test_debounce_throttle_and_meta_flags_apply_to_the_sent_job(send: Any, shop:
     assert "nothing was sent" in send("mail", "a", "--throttle", "pager", "1h").out
 
 
-def test_cron_and_every_flags_register_and_update_a_schedule(send: Any, run_cli: Any, shop: Any) -> None:
+def test_cron_and_every_flags_register_and_update_a_schedule(send: Any, run_cli: RunCli, shop: QueueFixture) -> None:
     named = ("mail", "a", "--name", "n", "--start", "2070-01-01", "--exclude", "2070-01-02")
     assert "is registered" in send(*named, "--cron", "0 9 * * *").out
     assert "is unchanged" in send(*named, "--cron", "0 9 * * *").out
@@ -120,20 +121,20 @@ def test_cron_and_every_flags_register_and_update_a_schedule(send: Any, run_cli:
         ("mail a --tz Berlin", "Europe/Berlin"),
     ],
 )
-def test_invalid_arguments_exit_2_and_send_nothing(send: Any, shop: Any, words: str, says: str) -> None:
+def test_invalid_arguments_exit_2_and_send_nothing(send: Any, shop: QueueFixture, words: str, says: str) -> None:
     result = send(*words.split())
     assert result.code == 2
     assert says in result.err
     assert shop.raw.execute("KEYS", shop.keys.base + "*") == []
 
 
-def test_start_time_is_parsed_in_the_cron_tz_zone(send: Any, run_cli: Any) -> None:
+def test_start_time_is_parsed_in_the_cron_tz_zone(send: Any, run_cli: RunCli) -> None:
     argv = ("CRON_TZ=Asia/Kolkata FREQ=DAILY;COUNT=1", "--start", "2070-01-01 9:00", "--json")
     for result in (run_cli("cron", *argv), send("mail", "a", "--name", "n", "--cron", *argv)):
         assert result.json["next_runs"] == ["2070-01-01T09:00:00+05:30"]
 
 
-def test_resuming_an_after_end_schedule_reports_its_next_run(send: Any, run_cli: Any, shop: Any) -> None:
+def test_resuming_an_after_end_schedule_reports_its_next_run(send: Any, run_cli: RunCli, shop: QueueFixture) -> None:
     sent = send("mail", "a", "--name", "n", "--every", "1h", "--first-in", "1d", "--after-end", "--json").json
     run_cli("schedules", shop.queue, "n", "--pause")
     assert run_cli("schedules", shop.queue, "n", "--resume", "--json").json["next_run_ms"] == sent["next_run_ms"]
@@ -163,19 +164,19 @@ def test_sent_job_gets_the_lane_and_lane_limits_of_its_definition(send: Any) -> 
         assert (result.code, why in result.err) == (2, True), result.err
 
 
-def sent(send: Any, shop: Any, *words: str) -> tuple[Any, Any]:
+def sent(send: Any, shop: QueueFixture, *words: str) -> tuple[Any, Any]:
     payload = json.loads(shop.row(send("--json", *words).json["id"])["payload"])
     return payload["args"], payload["kwargs"]
 
 
-def test_broken_json_without_an_annotation_is_sent_as_text_with_a_warning(send: Any, shop: Any) -> None:
+def test_broken_json_without_an_annotation_is_sent_as_text_with_a_warning(send: Any, shop: QueueFixture) -> None:
     assert sent(send, shop, "anything", "raw", "[1") == (["cmF3", "[1"], {})
     assert "will be sent as text, because it is not valid JSON: Expecting ','" in send("anything", "raw", "[1").err
     assert send("mail", "[1").err == send("anything", "raw", "[1]", "word").err == ""
 
 
 def test_arg_file_reads_arguments_from_files(
-    send: Any, shop: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    send: Any, shop: QueueFixture, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     files = {"text": " é\r\n".encode(), "list": b"\xef\xbb\xbf[1,\n 2]\n", "day": b"2027-01-04\n", "raw": b"\xff\n"}
@@ -192,7 +193,7 @@ def test_arg_file_reads_arguments_from_files(
 
 
 @pytest.mark.slow
-def test_arg_file_flag_reads_stdin_when_given_a_dash(server: Any, shop: Any, tmp_path: Path) -> None:
+def test_arg_file_flag_reads_stdin_when_given_a_dash(server: Any, shop: QueueFixture, tmp_path: Path) -> None:
     app = f"mq = echomq.EchoMQ({server.url!r}, default_queue={shop.queue!r})"
     (tmp_path / "tasks.py").write_text(f"import echomq\n{app}\n@mq.job\ndef ship(order: dict[str, int]): ...\n")
     command = [sys.executable, "-m", "echomq", "send", "tasks:mq", "ship", "--arg-file", "-", "--json"]
@@ -200,7 +201,9 @@ def test_arg_file_flag_reads_stdin_when_given_a_dash(server: Any, shop: Any, tmp
     assert json.loads(shop.row(json.loads(done.stdout)["id"])["payload"])["args"] == [{"tea": 2}]
 
 
-def test_during_and_days_flags_restrict_the_start_time_in_the_app_time_zone(send: Any, shop: Any, run_cli: Any) -> None:
+def test_during_and_days_flags_restrict_the_start_time_in_the_app_time_zone(
+    send: Any, shop: QueueFixture, run_cli: RunCli
+) -> None:
     words = ("mail", "ada", "--at", "2040-01-07 9:00", "--during", "9:00 - 17:00", "--days", "Mon-Fri")
     sent = send(*words, "--json").json
     assert json.loads(shop.row(sent["id"])["payload"])["during"] == "09:00-17:00;mon-fri;Asia/Tokyo;"

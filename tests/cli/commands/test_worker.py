@@ -22,6 +22,7 @@ from echomq.cli.program import COMMANDS, build
 from echomq.cli.shared import size as parse_size
 from echomq.identity.minter import mint
 from echomq.protocol.verbs import jobs
+from support.cli_fixtures import RunCli
 from support.servers import Server
 from support.subprocesses import cli, python
 
@@ -69,7 +70,7 @@ def tasks(tmp_path: Path, cli_server: Server, queue: str) -> Path:
 
 
 @pytest.fixture
-def here(run_cli: Any, tasks: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
+def here(run_cli: RunCli, tasks: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     """Run the CLI in this process, in the app's folder, and restore the globals that a worker changes."""
     monkeypatch.chdir(tasks.parent)
     monkeypatch.setattr(sys, "path", [*sys.path])
@@ -298,18 +299,18 @@ def test_log_level_error_prints_nothing_on_a_clean_run(run: Run, tasks: Path) ->
 
 
 @pytest.mark.parametrize("argv", [["-h"], ["--help"], []])
-def test_help_shows_the_commands(run_cli: Any, argv: list[str]) -> None:
+def test_help_shows_the_commands(run_cli: RunCli, argv: list[str]) -> None:
     done = run_cli(*argv)
     text = done.out + done.err
     assert all(command in text for command in ("worker", "server", "demo"))
 
 
-def test_help_of_a_command_has_examples(run_cli: Any) -> None:
+def test_help_of_a_command_has_examples(run_cli: RunCli) -> None:
     done = run_cli("worker", "--help")
     assert done.code == 0
     assert "echomq worker tasks:mq --burst" in " ".join(done.out.split())
     assert "The number of jobs to run at once, across all queues" in " ".join(done.out.split())
 
 
-def test_the_version_is_reported(run_cli: Any) -> None:
+def test_the_version_is_reported(run_cli: RunCli) -> None:
     assert run_cli("--version").out == f"echomq {echomq.__version__}\n"

@@ -13,11 +13,12 @@ from typing import Any
 import pytest
 
 from echomq.protocol.verbs import admin, jobs, lanes, repeat, workers
+from support.cli_fixtures import QueueFixture, RunCli
 from support.servers import wait_until
 from support.subprocesses import PATIENT_SOURCE, cli
 
 
-def arrive(shop: Any, name: str = "w-1", *, ago_ms: int = 0, **info: object) -> None:
+def arrive(shop: QueueFixture, name: str = "w-1", *, ago_ms: int = 0, **info: object) -> None:
     """Store a heartbeat, optionally in the past."""
     shop.run(workers.beat(shop.queue, name, json.dumps(info).encode()))
     if ago_ms:
@@ -25,7 +26,7 @@ def arrive(shop: Any, name: str = "w-1", *, ago_ms: int = 0, **info: object) -> 
 
 
 def test_workers_are_listed_once_with_all_their_queues(
-    run_cli: Any, open_queue: Callable[[str], Any], queue: str
+    run_cli: RunCli, open_queue: Callable[[str], Any], queue: str
 ) -> None:
     one, two = open_queue(queue), open_queue(f"{queue}-2")
     started_ms = one.raw.now_ms() - 3_600_000
@@ -52,7 +53,7 @@ def test_workers_are_listed_once_with_all_their_queues(
     assert [each["name"] for each in run_cli("workers", one.queue, "--json").json["workers"]] == ["w-1"]
 
 
-def test_mixed_versions_of_live_workers_are_reported(run_cli: Any, shop: Any) -> None:
+def test_mixed_versions_of_live_workers_are_reported(run_cli: RunCli, shop: QueueFixture) -> None:
     arrive(shop, "new-1", version="0.4.0")
     arrive(shop, "new-2", version="0.4.0")
     arrive(shop, "mute")
@@ -66,7 +67,7 @@ def test_mixed_versions_of_live_workers_are_reported(run_cli: Any, shop: Any) ->
     assert {each["version"] for each in run_cli("workers", "--json").json["workers"]} == {"0.4.0", "0.1.0", None}
 
 
-def test_workers_with_malformed_heartbeat_info_are_still_listed(run_cli: Any, shop: Any) -> None:
+def test_workers_with_malformed_heartbeat_info_are_still_listed(run_cli: RunCli, shop: QueueFixture) -> None:
     for name, info in (("a", b"\xff"), ("b", b"[1]"), ("c", b'{"pid": "x", "queues": 5, "host": 1}'), ("d", b"{}")):
         shop.run(workers.beat(shop.queue, name, info))
     reply = run_cli("workers", "--json").json["workers"]
@@ -90,7 +91,9 @@ def wait(folder):
 
 
 @pytest.mark.slow
-def test_running_worker_is_listed_with_its_active_jobs(run_cli: Any, shop: Any, server: Any, tmp_path: Path) -> None:
+def test_running_worker_is_listed_with_its_active_jobs(
+    run_cli: RunCli, shop: QueueFixture, server: Any, tmp_path: Path
+) -> None:
     (tmp_path / "tasks.py").write_text(TASKS.format(url=server.url, queue=shop.queue))
     job_id = shop.put("wait", str(tmp_path))
     assert run_cli("health", shop.queue).code == 3
@@ -116,7 +119,7 @@ def test_running_worker_is_listed_with_its_active_jobs(run_cli: Any, shop: Any, 
         worker.wait()
 
 
-def test_queue_with_a_live_worker_is_healthy(run_cli: Any, shop: Any) -> None:
+def test_queue_with_a_live_worker_is_healthy(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put()
     arrive(shop)
     result = run_cli("health")
@@ -126,13 +129,13 @@ def test_queue_with_a_live_worker_is_healthy(run_cli: Any, shop: Any) -> None:
     assert (reply["healthy"], reply["exit_code"], reply["queues"][0]["code"]) == (True, 0, 0)
 
 
-def test_queue_without_due_jobs_is_healthy_without_a_worker(run_cli: Any, shop: Any) -> None:
+def test_queue_without_due_jobs_is_healthy_without_a_worker(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.later()
     shop.dead()
     assert run_cli("health", shop.queue).code == 0
 
 
-def test_pending_jobs_without_a_live_worker_make_health_exit_3(run_cli: Any, shop: Any) -> None:
+def test_pending_jobs_without_a_live_worker_make_health_exit_3(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put()
     result = run_cli("health")
     assert result.code == 3
@@ -143,7 +146,7 @@ def test_pending_jobs_without_a_live_worker_make_health_exit_3(run_cli: Any, sho
 
 
 def test_overdue_stalled_or_lane_jobs_without_a_worker_make_health_exit_3(
-    run_cli: Any, open_queue: Callable[[str], Any], queue: str
+    run_cli: RunCli, open_queue: Callable[[str], Any], queue: str
 ) -> None:
     due, lapsed, laned = (open_queue(f"{queue}-{n}") for n in range(3))
     due.overdue()
@@ -158,7 +161,7 @@ def test_overdue_stalled_or_lane_jobs_without_a_worker_make_health_exit_3(
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_long_overdue_schedule_makes_health_exit_4(run_cli: Any, shop: Any) -> None:
+def test_long_overdue_schedule_makes_health_exit_4(run_cli: RunCli, shop: QueueFixture) -> None:
     arrive(shop)
     at_ms = shop.raw.now_ms() - 90_000
     shop.run(repeat.register(shop.queue, "r", every_ms=60_000, template=b"{}", first_run_ms=at_ms))
@@ -169,7 +172,7 @@ def test_long_overdue_schedule_makes_health_exit_4(run_cli: Any, shop: Any) -> N
 
 
 @pytest.mark.usefixtures("stopped_clock")
-def test_unrecovered_expired_lease_makes_health_exit_4(run_cli: Any, shop: Any) -> None:
+def test_unrecovered_expired_lease_makes_health_exit_4(run_cli: RunCli, shop: QueueFixture) -> None:
     arrive(shop)
     job_id, _ = shop.hold()
     shop.raw.execute("ZADD", shop.keys.active, shop.raw.now_ms() - 90_000, job_id)
@@ -178,7 +181,7 @@ def test_unrecovered_expired_lease_makes_health_exit_4(run_cli: Any, shop: Any) 
     assert "1 active job whose lease expired 1m 30s" in result.lines[0]
 
 
-def test_paused_queue_with_overdue_jobs_is_healthy(run_cli: Any, shop: Any) -> None:
+def test_paused_queue_with_overdue_jobs_is_healthy(run_cli: RunCli, shop: QueueFixture) -> None:
     shop.put()
     shop.overdue()
     shop.run(admin.pause_queue(shop.queue))
@@ -187,7 +190,7 @@ def test_paused_queue_with_overdue_jobs_is_healthy(run_cli: Any, shop: Any) -> N
 
 
 def test_health_exits_with_the_code_of_the_least_healthy_queue(
-    run_cli: Any, open_queue: Callable[[str], Any], queue: str
+    run_cli: RunCli, open_queue: Callable[[str], Any], queue: str
 ) -> None:
     late, unserved, well = (open_queue(f"{queue}-{name}") for name in ("late", "unserved", "well"))
     arrive(late)
@@ -200,7 +203,7 @@ def test_health_exits_with_the_code_of_the_least_healthy_queue(
     assert run_cli("health", well.queue, "nowhere").code == 2
 
 
-def test_unreachable_server_makes_health_exit_1_with_one_line(run_cli: Any, tmp_path: Path) -> None:
+def test_unreachable_server_makes_health_exit_1_with_one_line(run_cli: RunCli, tmp_path: Path) -> None:
     result = run_cli("health", "--url", f"unix://{tmp_path}/nothing")
     assert result.code == 1
     assert result.out == ""
@@ -208,7 +211,7 @@ def test_unreachable_server_makes_health_exit_1_with_one_line(run_cli: Any, tmp_
 
 
 @pytest.mark.slow
-def test_health_subprocess_exits_3_for_a_queue_without_a_worker(shop: Any, server: Any) -> None:
+def test_health_subprocess_exits_3_for_a_queue_without_a_worker(shop: QueueFixture, server: Any) -> None:
     shop.put()
     done = cli("health", shop.queue, ECHOMQ_URL=server.url)
     assert (done.returncode, done.stderr) == (3, "")

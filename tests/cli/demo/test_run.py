@@ -17,6 +17,7 @@ from typing import Any
 import psutil
 import pytest
 
+from support.cli_fixtures import RunCli
 from support.embedded import IDLE, alive, call, folder
 from support.requirements import require_linux
 from support.servers import wait_until
@@ -191,7 +192,7 @@ def test_demo_shows_a_table_on_a_terminal(files: Path) -> None:
 
 
 @pytest.mark.usefixtures("quick_demo")
-def test_demo_succeeds_on_an_empty_folder(run_cli: Any, tmp_path: Path) -> None:
+def test_demo_succeeds_on_an_empty_folder(run_cli: RunCli, tmp_path: Path) -> None:
     done = run_cli("demo", str(tmp_path), "--json")
     assert done.code == 0, done.out + done.err
     answer = done.json
@@ -210,7 +211,7 @@ def test_demo_succeeds_on_an_empty_folder(run_cli: Any, tmp_path: Path) -> None:
     ],
 )
 def test_path_that_is_not_a_folder_exits_2_before_the_server_starts(
-    run_cli: Any, tmp_path: Path, home: Path, named: str, message: str
+    run_cli: RunCli, tmp_path: Path, home: Path, named: str, message: str
 ) -> None:
     (tmp_path / "file").write_text("")
     done = run_cli("demo", str(tmp_path / named) if named else "")
@@ -227,7 +228,7 @@ def test_server_that_cannot_start_exits_1_without_a_traceback(files: Path) -> No
 
 
 @pytest.mark.usefixtures("quick_demo")
-def test_demo_skips_the_embedded_servers_folder(run_cli: Any, files: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_demo_skips_the_embedded_servers_folder(run_cli: RunCli, files: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     own = files / ".echomq"
     monkeypatch.setenv("ECHOMQ_HOME", str(own))
     try:
