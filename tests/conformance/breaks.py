@@ -119,14 +119,14 @@ BREAKS = [
     Break(
         "a turn acts on what was read",
         ("cron_fire",),
-        r"or current ~= stamp",
+        r"or current_stamp ~= stamp",
         "",
         {"cron_fire_once", "cron_as_read"},
     ),
     Break(
         "overlap looks where the last occurrence is",
         ("cron_fire",),
-        r"running or (?=admit)",
+        r"if unfinished_id then return 'overlap', unfinished_id end",
         "",
         {"cron_overlap"},
     ),

@@ -1,4 +1,17 @@
--- Fire one schedule of `cron` or `plans`, as cron_fire.lua describes (protocol §9).
+-- Fire one schedule: enqueue its due occurrences and advance it to its next slot, in one step (protocol §9).
+-- cron_fire.lua and cron_fire_many.lua call fire_schedule, which is the last function of this file.
+--
+-- A schedule has a record, which is the hash `<kind>:<name>`, and a score in the sorted set `<kind>`, which is the time
+-- at which it is next due. `kind` is 'cron', or 'plans' for the schedules that older clients would not understand.
+-- Only plans wait for their previous run: those with `after_end`, and those whose `overlap` is 'wait' or 'cancel'.
+-- A slot is one of the schedule's times, and an occurrence is the job for one slot. A slot is due at its time plus the
+-- jitter. All times are in milliseconds.
+--
+-- The client reads the record, computes the slots, and sends them with the record's stamp, which is a hash of the score
+-- and all fields. Firing changes the stamp. So if several workers fire the same slot, only the first one succeeds.
+--
+-- Each include is pasted in. They define `now` (the server's time), `base` (the prefix of the queue's keys), row_of
+-- (the key of a job's hash) and best_effort, which runs a command and returns nil if it fails.
 -- @include now
 -- @include id_is_taken
 -- @include schedule_record
@@ -8,130 +21,197 @@
 -- @include clock_leaps
 -- @include earlier_ids
 -- @include note_blocked
-local now_text, owed_wakes = string.format('%.0f', now), 0
+local now_text = string.format('%.0f', now)
+-- How many enqueued jobs no worker has been woken for. The calling script wakes the workers once, at its end.
+local owed_wakes = 0
 
 -- Make a schedule wait until a job ends. The job gets a `dedup` field, empty if necessary, because every code path that
 -- ends a job with that field calls free_dedup_key, which also releases the schedule. That way, ending any other job
--- needs no extra check.
+-- needs no extra check. The job `left_id` is in another queue, so it cannot be marked.
 -- Older clients do not release the schedule when they end the job. So the schedule is also made due in 5 to 60 seconds
 -- to check on the job, and that interval grows with `age`, the time since the last run.
 local function wait_for(id, name, record, age)
-  local target = base .. 'plans:' .. name
+  local record_key = base .. 'plans:' .. name
   if id ~= record.left_id then
     redis.call('HSET', row_of(id), 'awaited_by', name)
     redis.call('HSETNX', row_of(id), 'dedup', '')
   end
-  redis.call('HSET', target, 'waits_for', id)
-  if record.after_end then redis.call('HDEL', target, 'slot_ms', 'slot_offset') end
+  redis.call('HSET', record_key, 'waits_for', id)
+  -- With `after_end`, the next slot is unknown until the job has ended.
+  if record.after_end then redis.call('HDEL', record_key, 'slot_ms', 'slot_offset') end
   redis.call('ZADD', base .. 'plans', now + math.min(math.max(5000, age), 60000), name)
-  return 'fired'
 end
 
 -- Return the id of an earlier occurrence of the schedule that is still unfinished, if any. If the schedule has moved
 -- here from another queue, its last occurrence may still be in that queue, which this script cannot read. That
 -- occurrence counts as unfinished until `left_until_ms`, a deadline that workers keep extending until it ends.
-local function former(record, last)
-  return unfinished_runs(record, last)[1] or ((tonumber(record.left_until_ms) or 0) > now and record.left_id)
+local function unfinished_previous_run(record, last_id)
+  return unfinished_runs(record, last_id)[1] or ((tonumber(record.left_until_ms) or 0) > now and record.left_id)
 end
 
 -- Whether to skip an occurrence because the last one is still pending in a paused lane. Nothing is skipped if the
--- schedule catches up on all missed slots, or if an ordered lane is only waiting for a job.
-local function is_held_in_lane(record, last)
-  if not last or not record.group or string.find(record.catch_up or '', '^all') then return false end
-  if not best_effort('ZSCORE', lane_of(record.group), last) then return false end
+-- schedule catches up on all missed slots, or if an ordered lane is only waiting for a job. `group` is the lane's id.
+local function is_held_in_lane(record, last_id)
+  if not last_id or not record.group or string.find(record.catch_up or '', '^all') then return false end
+  if not best_effort('ZSCORE', lane_of(record.group), last_id) then return false end
+  -- The set `paused` has the lanes that are paused without an end, and the rule marks those with an end.
   return redis.call('SISMEMBER', base .. 'paused', record.group) == 1
     or best_effort('HGET', base .. 'lanes:rules', record.group .. ':pause') == '1'
 end
 
--- Enqueue one occurrence. Returns 1, or the id of the job that holds the deduplication key.
-local function admit(id, payload, record)
+-- Enqueue one occurrence, unless it must be skipped. Returns the outcome, and the id of the job that is in the way:
+--   'enqueued'
+--   'lane_paused'        the last occurrence is still pending in a paused lane
+--   'overlap', id        `overlap` is 'skip', and that earlier occurrence has not ended
+--   'deduplicated', id   that job holds the schedule's deduplication key
+local function admit_occurrence(id, payload, record, last_id)
+  local unfinished_id = record.overlap == 'skip' and unfinished_previous_run(record, last_id)
+  if is_held_in_lane(record, last_id) then return 'lane_paused' end
+  if unfinished_id then return 'overlap', unfinished_id end
   if record.expires_in_ms and (record.waits_for or record.ended_ms) then
     -- This run has waited for the previous run, so its expiry counts from when the previous run ended.
     -- @include expiry
     payload = expiring_at(payload, (tonumber(record.ended_ms) or now) + (tonumber(record.expires_in_ms) or 0))
   end
   if record.options then
+    -- The record serves as the job's options. This adds those that are stored as JSON.
     -- @include occurrence_options
     occurrence_options(record)
   end
-  if record.group or record.dedup or record.options then return admit_job(id, payload, record) end
-  new_job(id, payload, record.priority and record)
-  owed_wakes = owed_wakes + 1
-  return 1
+  if record.group or record.dedup or record.options then
+    -- admit_job wakes a worker itself. It returns 1 for a new job, and otherwise the id of the key's holder.
+    local holder = admit_job(id, payload, record)
+    if holder ~= 1 then return 'deduplicated', holder end
+  else
+    new_job(id, payload, record.priority and record)
+    owed_wakes = owed_wakes + 1
+  end
+  return 'enqueued'
 end
 
--- Fire the schedule whose arguments are ARGV[from] to ARGV[to]. Appends the enqueued ids to `ids`, and returns the
--- outcome and the time of the next run, if any. The caller has checked the ids, and pushes `owed_wakes`.
+-- Return the occurrence that begins at ARGV[i]: the id for its job, its slot, its due time, and the job's payload.
+local function occurrence_at(i) return ARGV[i], ARGV[i + 1], ARGV[i + 2], ARGV[i + 3] end
+
+-- Fire the schedule whose arguments are ARGV[from] to ARGV[to]: six for the schedule, then four for each occurrence,
+-- earliest slot first. There may be no occurrence, if the client only advances the schedule or checks on its run.
+-- `score` is the schedule's score, or false. The enqueued ids are appended to `ids`. `unsorted` says which kind of
+-- stamp the client has read: see schedule_record.lua. The caller has checked the format of the ids.
+-- Returns a verdict, and the schedule's score unless the schedule now waits for a job or was released from that wait:
+--   'lost'        the schedule is gone or unreadable, or has changed since the client read it
+--   'early'       the schedule or an occurrence is not due on the server's clock
+--   'duplicate'   the id of an occurrence is taken
+--   'fired'       the schedule was handled, even if nothing was enqueued. Only this verdict writes anything
 local function fire_schedule(kind, score, from, to, ids, unsorted)
-  local name, stamp, next_slot, next_run, offset, skipped, first_id, first_slot = unpack(ARGV, from, math.min(from + 7, to))
-  local target = base .. kind .. ':' .. name
-  local record, current = stamped_fields(target, score or '', unsorted)
-  if not score or not record or current ~= stamp then return 'lost', score end
+  -- `next_slot` is '' and `next_due` is 'inf' if no slot follows. `utc_offset` is the zone's offset at the next slot,
+  -- or ''. `skipped` counts the slots that the client has already left out because of `overlap`.
+  local name, stamp, next_slot, next_due, utc_offset, skipped = unpack(ARGV, from, from + 5)
+  local record_key = base .. kind .. ':' .. name
+
+  -- Step 1: check. This comes before the first write, because a script that fails is not rolled back.
+  local record, current_stamp = stamped_fields(record_key, score or '', unsorted)
+  if not score or not record or current_stamp ~= stamp then return 'lost', score end
   if tonumber(score) > now then return 'early', score end
+  -- The slots of the first and the final occurrence, as text. Both stay nil if there is no occurrence.
+  local first_slot, final_slot
   for i = from + 6, to, 4 do
-    if tonumber(ARGV[i + 2]) > now then return 'early', score end
-    if id_is_taken(ARGV[i]) then return 'duplicate', score end
+    local id, slot, due = occurrence_at(i)
+    if tonumber(due) > now then return 'early', score end
+    if id_is_taken(id) then return 'duplicate', score end
+    first_slot, final_slot = first_slot or slot, slot
   end
-  local last, last_slot = record.last_id, not record.after_end and tonumber(record.last_slot_ms) or -1
-  local most, runs = tonumber(record.max_runs) or math.huge, tonumber(record.runs) or 0
-  local gap_ms = first_id and not record.after_end and next_slot ~= '' and next_slot - ARGV[to - 2] or math.huge
   if record.overlap or record.after_end then check_types('active', 'pending', 'schedule') end
-  if record.overlap == 'cancel' and first_id and former(record, last) then
+
+  -- Step 2: wait for the previous run, if the schedule's runs must not overlap. `overlap` 'skip' is left to step 3.
+  local has_occurrence, last_id = first_slot ~= nil, record.last_id
+  -- The distance to the next slot tells note_blocked how soon the schedule counts as blocked.
+  local interval_ms = math.huge
+  if has_occurrence and not record.after_end and next_slot ~= '' then interval_ms = next_slot - final_slot end
+  if record.overlap == 'cancel' and has_occurrence and unfinished_previous_run(record, last_id) then
+    -- A job that has not started is cancelled at once. A running job is only asked to stop, and is waited for below.
     -- Included inside this block so that only schedules that cancel a run pay the cost of defining these functions.
     -- @include cancel_or_request
     check_lane_types(record.group ~= '' and record.group)
-    for _, id in ipairs(unfinished_runs(record, last)) do cancel_or_request(id, 'cancelled: its schedule is due again') end
+    for _, id in ipairs(unfinished_runs(record, last_id)) do
+      cancel_or_request(id, 'cancelled: its schedule is due again')
+    end
   end
-  if kind == 'plans' and (record.after_end or (first_id and record.overlap and record.overlap ~= 'skip')) then
-    local running = former(record, last)
-    if running then
-      note_blocked(kind, name, record, running, gap_ms)
-      return wait_for(running, name, record, now - (tonumber(record.last_run_ms) or now))
+  if kind == 'plans' and (record.after_end or (has_occurrence and record.overlap and record.overlap ~= 'skip')) then
+    local unfinished_id = unfinished_previous_run(record, last_id)
+    if unfinished_id then
+      -- The schedule does not advance. When the job ends, the schedule is due again, and a client fires it anew.
+      note_blocked(kind, name, record, unfinished_id, interval_ms)
+      wait_for(unfinished_id, name, record, now - (tonumber(record.last_run_ms) or now))
+      return 'fired'
     end
     if record.after_end and record.waits_for then
+      -- The awaited job has ended without releasing the schedule. So the period until the next run begins now.
       release_schedule(name, record.waits_for)
       return 'fired'
     end
   end
-  local earlier, newest, blocker = record.earlier_ids, nil, nil
+
+  -- Step 3: enqueue. A slot that has run already, or that would exceed `max_runs`, is ignored. The last slot is no
+  -- bound for an `after_end` schedule, because its slots follow from the ends of its runs.
+  local last_slot = not record.after_end and tonumber(record.last_slot_ms) or -1
+  local runs, max_runs = tonumber(record.runs) or 0, tonumber(record.max_runs) or math.huge
+  local ids_before_last = record.earlier_ids
+  -- `newest` is where the last enqueued occurrence begins in ARGV. `blocker` is the job that was in the way of the last
+  -- skipped occurrence. Each stays nil if there is none.
+  local newest, blocker
   for i = from + 6, to, 4 do
-    local id, slot = ARGV[i], tonumber(ARGV[i + 1])
-    if slot > last_slot and runs < most and not (record.ran_ahead and ran_ahead(record.ran_ahead, slot)) then
-      local running = record.overlap == 'skip' and former(record, last)
-      local result = not is_held_in_lane(record, last) and (running or admit(id, ARGV[i + 3], record))
-      if result == 1 then
-        earlier = earlier_ids(last, earlier)
-        runs, last, last_slot, newest, ids[#ids + 1] = runs + 1, id, slot, i, id
+    local id, slot_text, _, payload = occurrence_at(i)
+    local slot = tonumber(slot_text)
+    if slot > last_slot and runs < max_runs and not (record.ran_ahead and ran_ahead(record.ran_ahead, slot)) then
+      local outcome, other_id = admit_occurrence(id, payload, record, last_id)
+      if outcome == 'enqueued' then
+        ids[#ids + 1] = id
+        ids_before_last = earlier_ids(last_id, ids_before_last)
+        newest, last_id, last_slot, runs = i, id, slot, runs + 1
       else
-        skipped, blocker = skipped + 1, result
+        skipped, blocker = skipped + 1, other_id
       end
     end
   end
   if newest and record.blocked_by then
-    redis.call('HDEL', target, 'blocked_by')
+    redis.call('HDEL', record_key, 'blocked_by')
     best_effort('ZREM', base .. 'metrics:blocked', name)
   elseif blocker and not newest then
-    note_blocked(kind, name, record, blocker, gap_ms)
+    note_blocked(kind, name, record, blocker, interval_ms)
   end
-  if runs >= most then next_slot, next_run = '', 'inf' end
-  local fields = not newest and { 'slot_ms', next_slot } or {
-    'slot_ms', next_slot, 'last_id', last, 'last_slot_ms', ARGV[newest + 1], 'last_run_ms', now_text,
-    'last_late_ms', string.format('%.0f', now - ARGV[newest + 2]),
-    'runs', string.format('%.0f', runs), 'earlier_ids', earlier,
-  }
-  if next_slot ~= '' and offset ~= '' then
-    redis.call('HSET', target, 'slot_offset', next_slot .. ' ' .. offset, unpack(fields))
+
+  -- Step 4: advance. Store the next slot and the newest run, and then give the schedule its new score.
+  if runs >= max_runs then next_slot, next_due = '', 'inf' end
+  local fields
+  if newest then
+    local id, slot, due = occurrence_at(newest)
+    fields = {
+      'slot_ms', next_slot, 'last_id', id, 'last_slot_ms', slot, 'last_run_ms', now_text,
+      'last_late_ms', string.format('%.0f', now - due),
+      'runs', string.format('%.0f', runs), 'earlier_ids', ids_before_last,
+    }
   else
-    redis.call('HSET', target, unpack(fields))
+    fields = { 'slot_ms', next_slot }
   end
-  if next_slot == '' then redis.call('HDEL', target, 'slot_ms') end
-  if skipped ~= '0' then best_effort('HINCRBY', target, 'skipped', skipped) end
+  if next_slot ~= '' and utc_offset ~= '' then
+    redis.call('HSET', record_key, 'slot_offset', next_slot .. ' ' .. utc_offset, unpack(fields))
+  else
+    redis.call('HSET', record_key, unpack(fields))
+  end
+  if next_slot == '' then redis.call('HDEL', record_key, 'slot_ms') end
+  -- `skipped` is still the client's text, unless step 3 has added to it.
+  if skipped ~= '0' then best_effort('HINCRBY', record_key, 'skipped', skipped) end
   if not record.after_end then
-    if record.waits_for or record.ended_ms then redis.call('HDEL', target, 'waits_for', 'ended_ms') end
-    if record.slot_ms ~= first_slot then note_gap(target, tonumber(record.slot_ms) or math.huge, tonumber(first_slot or now)) end
+    -- If the schedule has waited for its previous run, that wait is over.
+    if record.waits_for or record.ended_ms then redis.call('HDEL', record_key, 'waits_for', 'ended_ms') end
+    -- If the client passed over missed slots, record which ones, in case the server's clock has wrongly jumped ahead.
+    if first_slot ~= record.slot_ms then
+      note_gap(record_key, tonumber(record.slot_ms) or math.huge, tonumber(first_slot or now))
+    end
   elseif kind == 'plans' and newest and next_slot ~= '' then
-    return wait_for(last, name, record, 0)
+    -- The next run is due one period after the end of the run that was just enqueued.
+    wait_for(last_id, name, record, 0)
+    return 'fired'
   end
-  redis.call('ZADD', base .. kind, next_run, name)
-  return 'fired', next_run
+  redis.call('ZADD', base .. kind, next_due, name)
+  return 'fired', next_due
 end
