@@ -13,6 +13,7 @@ import pytest
 from echomq import EchoMQ, EchoMQError, State, Worker, metrics
 from echomq.app.worker import stopping
 from echomq.app.worker.breakdown import Breakdown
+from echomq.app.worker.lifecycle import own_process
 from echomq.protocol.backoff import Fixed
 from echomq.runtime import Consumer, LeaseKeeper, loop_watch, periodic_loop
 from echomq.runtime.consumer.fetcher import Fetcher
@@ -241,6 +242,50 @@ async def test_overdue_stop_cancels_the_running_jobs_and_raises(mq, queue, monke
     assert await job.astate() is State.ACTIVE  # it stalls when its lease has expired
 
 
+def count_ticks_of_stops(monkeypatch):
+    """Return a list that gains an item whenever a stopping worker checks whether its consumers are overdue."""
+    ticks, wait = [], asyncio.wait
+
+    async def counting_wait(tasks, **options):
+        if options.get("timeout") == stopping._TICK_S:
+            ticks.append(None)
+        return await wait(tasks, **options)
+
+    monkeypatch.setattr(stopping, "_TICK_S", 0.003)
+    monkeypatch.setattr(asyncio, "wait", counting_wait)
+    return ticks
+
+
+@pytest.mark.parametrize("has_served", [False, True], ids=["new worker", "after an earlier stop at once"])
+async def test_stop_is_not_overdue_during_the_grace_period(mq, monkeypatch, has_served):
+    started, may_finish = asyncio.Event(), asyncio.Event()
+
+    @mq.job
+    async def slow():
+        started.set()
+        await may_finish.wait()
+
+    worker = Worker(mq, grace=3_600)
+    job = await slow.aenqueue()
+    if has_served:
+        serving = asyncio.ensure_future(worker.serve())
+        await started.wait()
+        worker.stop_soon(at_once=True)  # ends this run's grace period, and hands the job back
+        await serving
+        started.clear()
+    monkeypatch.setattr(stopping, "_OVERDUE_S", 0)
+    ticks = count_ticks_of_stops(monkeypatch)
+    serving = asyncio.ensure_future(worker.serve())
+    await started.wait()
+
+    worker.stop()
+    await until(lambda: len(ticks) >= 3 or serving.done())
+    may_finish.set()
+    await serving
+
+    assert await job.astate() is State.COMPLETED
+
+
 async def test_stop_request_is_kept_if_a_consumer_raises_at_it(mq, monkeypatch):
     worker, serving = await serve(mq)
     monkeypatch.setattr(Consumer, "internal_begin_stop", raising())
@@ -266,6 +311,24 @@ async def test_broken_worker_does_not_wait_forever_for_a_shutdown_hook(mq, monke
     await assert_broken(serving, "leases")
     assert serving.cancelling() == 0
     may_return.set()
+
+
+async def test_shutdown_hook_of_a_sound_worker_has_no_time_limit(mq, monkeypatch):
+    monkeypatch.setattr(own_process, "MARGIN_S", 0)  # with no grace period either, a broken worker's limit is 0 s
+    finished = []
+
+    @mq.on_shutdown
+    async def outlasts_the_limit():
+        await asyncio.sleep(0.01)  # timers fire in order, so such a limit would expire first on any machine
+        finished.append("hook")
+
+    worker, serving = await serve(mq, grace=0)
+
+    worker.stop()
+    await asyncio.wait([serving])
+
+    assert finished == ["hook"]
+    assert serving.exception() is None
 
 
 def test_run_raises_from_the_cause_and_can_be_called_again(mq, quick, monkeypatch):
