@@ -31,8 +31,8 @@ def drop_connections():
         others = "select pg_terminate_backend(pid, 30000) from pg_stat_activity where datname = %s"
         other.execute(others, [database["NAME"]])
 
-def run(*steps):
-    worker = Worker(mq, concurrency=1)
+def run(*steps, concurrency=1):
+    worker = Worker(mq, concurrency=concurrency)
     serving = threading.Thread(target=worker.run, daemon=True)
     serving.start()
     for step in steps:
@@ -111,6 +111,37 @@ def cancelled(): asyncio.run(query("select pg_cancel_backend(pg_backend_pid()), 
 """
     before, after = backends(JOBS["asyncio.run"] + cancelled, "work, cancelled, work")
     assert before == after
+
+
+@pytest.mark.slow
+def test_connection_stays_open_while_another_job_has_a_transaction_on_it(backends):
+    program = """
+from contextlib import suppress
+from django.db import DataError, transaction
+from echomq import JobFailed
+
+def in_shared_thread(function, *arguments):
+    return asyncio.run(sync_to_async(function)(*arguments))
+
+@mq.job
+def fails(): raise OperationalError
+
+@mq.job
+def recovers():
+    atomic = transaction.atomic()
+    in_shared_thread(atomic.__enter__)
+    asyncio.run(query("create table orders ()"))
+    savepoint = in_shared_thread(transaction.savepoint)
+    with suppress(DataError):
+        asyncio.run(query("select 1 / 0"))  # until the rollback, every query fails, so the connection looks broken
+    with suppress(JobFailed):
+        fails.enqueue().get(40)
+    in_shared_thread(transaction.savepoint_rollback, savepoint)
+    in_shared_thread(atomic.__exit__, None, None, None)
+    asyncio.run(query("select from orders"))
+"""
+    in_transaction, *after_commit = backends(program, "recovers, concurrency=2")
+    assert after_commit == [in_transaction]
 
 
 @pytest.mark.slow
