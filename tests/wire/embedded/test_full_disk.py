@@ -42,6 +42,13 @@ def wait_for_a_check():
 try:
     source.prepare()
     subprocess.run(f"cat /dev/zero > {disk}/filler", shell=True, capture_output=True)
+    scenario()
+finally:
+    stop(home)
+"""
+
+WITH_UNWRITTEN_DATA = """
+def scenario():
     call(home, "SET", "confirmed", "x" * 100_000)
     source.release()
     wait_until(lambda: "the disk is full" in log())
@@ -56,22 +63,44 @@ try:
         wait_until(lambda: is_gone(home))
         source.prepare()
         assert call(home, "STRLEN", "confirmed") == 100_000
-finally:
-    stop(home)
 """
+
+WITH_EVERYTHING_WRITTEN = """
+def scenario():
+    source.release()
+    wait_until(lambda: is_gone(home) or "the disk is full" in log())
+    assert "the disk is full" not in log(), log()
+"""
+
+
+@pytest.fixture
+def on_a_full_disk(home, request):
+    """Runs a program's `scenario` once the disk of its embedded server is full, and returns the finished process."""
+
+    def on_a_full_disk(scenario, *arguments):
+        return subprocess.run(
+            [*UNSHARE_MOUNTS, sys.executable, "-c", scenario + ON_A_FULL_DISK, home.parent, *arguments],
+            env=os.environ | {"PYTHONPATH": f"{SOURCE}:{request.config.rootpath / 'tests'}"},
+            capture_output=True,
+            text=True,
+            timeout=stretched(50),
+        )
+
+    return on_a_full_disk
 
 
 @pytest.mark.slow
 @pytest.mark.privileged("mount namespaces")
 @pytest.mark.parametrize("then", ["room", "deleted"])
-def test_idle_server_on_a_full_disk_stops_only_once_there_is_room_or_its_data_is_deleted(home, request, then):
-    done = subprocess.run(
-        [*UNSHARE_MOUNTS, sys.executable, "-c", ON_A_FULL_DISK, home.parent, then],
-        env=os.environ | {"PYTHONPATH": f"{SOURCE}:{request.config.rootpath / 'tests'}"},
-        capture_output=True,
-        text=True,
-        timeout=stretched(50),
-    )
+def test_idle_server_on_a_full_disk_stops_only_once_there_is_room_or_its_data_is_deleted(on_a_full_disk, then):
+    done = on_a_full_disk(WITH_UNWRITTEN_DATA, then)
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.privileged("mount namespaces")
+def test_idle_server_that_has_written_everything_stops_on_a_full_disk(on_a_full_disk):
+    done = on_a_full_disk(WITH_EVERYTHING_WRITTEN)
     assert done.returncode == 0, done.stderr
 
 
