@@ -13,6 +13,7 @@ import pytest
 
 from echomq import EchoMQ, Signal, State, Worker, admin, audit, current_job, jobs, metrics
 from echomq.app.jobs.resuming import memo as run_memo
+from echomq.protocol.backoff import Fixed
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import memo
 from echomq.protocol.verbs.lapses import recover
@@ -221,6 +222,42 @@ def test_step_record_is_resent_after_a_lost_reply_without_rerunning_the_step(ser
         job = work.enqueue()
         burst(mq)
         assert (job.get(0), ran) == (7, [7, 0])
+
+
+async def test_async_step_that_ends_while_the_server_is_down_does_not_run_again(start_server, monkeypatch) -> None:
+    server, ran, errors = start_server(aof=True), list[str](), list[Exception]()
+    handle_error = run_memo.Memo._end_unless_temporary
+    monkeypatch.setattr(
+        run_memo.Memo, "_end_unless_temporary", lambda *args: errors.append(args[1]) or handle_error(*args)
+    )
+    monkeypatch.setattr(run_memo, "_RETRY_S", 0.01)
+    monkeypatch.setattr("echomq.runtime.periodic_loop.pauses_after_failures", lambda _: Fixed(10))
+
+    async def charge() -> int:
+        ran.append("step")
+        server.kill9()
+        return 7
+
+    async with EchoMQ(server.url, patience=0) as mq:
+
+        @mq.job(name="work", max_attempts=1)
+        async def work() -> tuple[int, list[str]]:
+            ran.append("job")
+            charged = await current_job().astep("charge", charge)
+            return charged, sorted(await asyncio.to_thread(entries, job))
+
+        job, worker = await work.aenqueue(), Worker(mq, lease=3_600)
+        serving = asyncio.create_task(worker.serve())
+        try:
+            await until(lambda: errors, "a failed attempt to record the step")
+            server.start()
+            result = await job.result()
+        finally:
+            worker.stop()
+            await serving
+
+    assert result == (7, ["step:charge"])
+    assert ran == ["job", "step"]
 
 
 in_processes = EchoMQ("valkey://localhost:1")
