@@ -202,6 +202,28 @@ async def test_broken_schedules_are_logged_once_and_do_not_block_others(
     assert scene.raw.execute("ZSCORE", scene.key("cron"), "alien") == b"inf"
 
 
+async def test_schedules_due_on_a_full_server_are_logged_once_and_fire_when_it_has_room(
+    start_server, queue: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with ConsumerScene(start_server(), queue) as scene:
+        slot, schedules = scene.raw.now_ms() - 5, ScheduleRunner(queue)
+        async with aconnect(scene.server.url) as conn:
+            await put(conn, scene, hourly(), slot, "report")
+            scene.recur("poll", HOUR, slot, template=TEMPLATE.decode())
+
+            scene.raw.execute("CONFIG", "SET", "maxmemory", 1)
+            while_full = [await schedules.fire(conn, slot) for _ in range(2)]
+            scene.raw.execute("CONFIG", "SET", "maxmemory", 0)
+            afterwards = [await schedules.fire(conn, slot) for _ in range(2)]
+
+        assert (while_full, afterwards) == ([0, 0], [2, 0])
+        assert slots(scene) == [slot, slot]
+    for name in ("'report'", "'poll'"):
+        (record,) = [record for record in caplog.records if name in record.getMessage()]
+        assert record.levelno == logging.ERROR
+        assert "maxmemory" in record.getMessage()
+
+
 @pytest.mark.slow
 async def test_hundreds_of_broken_schedules_do_not_block_a_valid_one(scene: ConsumerScene) -> None:
     now = scene.raw.now_ms()
