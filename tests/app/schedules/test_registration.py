@@ -36,6 +36,7 @@ from echomq.protocol.views.schedule_view import schedule_page
 from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
 from echomq.scheduling import time_zones
 from echomq.wire import aconnect
+from support.frozen_clock import FrozenClock
 from support.proxy import Proxy
 from support.raw import RawClient
 from support.servers import Server, wait_until
@@ -313,6 +314,25 @@ def test_changed_start_moves_the_next_run_of_an_interval_and_of_a_cron_line(rig:
             assert schedule(name="n", start=start).register().next_run == start
 
 
+@pytest.mark.parametrize(("start_in_hours", "next_in_hours"), [(7_200, 7_200), (-5, 19)])
+def test_interval_counts_from_a_start_that_is_added(rig: Rig, start_in_hours: int, next_in_hours: int) -> None:
+    now = rig.began.replace(microsecond=0)
+    rig.send.every(hours=24, name="n", first_in=3_600).register()
+
+    rig.send.every(hours=24, name="n", start=now + timedelta(hours=start_in_hours)).register()
+
+    assert rig.info.next_run == now + timedelta(hours=next_in_hours)
+
+
+def test_cron_line_waits_for_a_start_that_is_added_until_it_is_removed(rig: Rig) -> None:
+    first = rig.send.cron(rig.daily(3), name="n").register().next_run
+
+    added = rig.send.cron(rig.daily(3), name="n", start=rig.began + timedelta(days=300)).register()
+    removed = rig.send.cron(rig.daily(3), name="n").register()
+
+    assert (added.next_run, removed.next_run) == (first + timedelta(days=300), first)
+
+
 def test_changed_first_in_does_not_move_the_next_run(rig: Rig) -> None:
     before = rig.send.every(hours=1, name="n", first_in=timedelta(days=300)).register().next_run
     assert rig.send.every(hours=1, name="n", first_in=5).register().next_run == before
@@ -418,3 +438,53 @@ def test_each_run_fires_once_after_the_clock_jumps_forward_and_back(rig: Rig, li
     assert rig.fire(review=True) == 1
     assert rig.handle.preview(3) == [first + timedelta(days=n) for n in (0, 1, 3)]
     assert [rig.fire(24) for _ in range(4)] == [2, 3, 3, 4]
+
+
+TRUE_TIME = datetime(2030, 1, 1, 12, tzinfo=UTC)
+
+
+@pytest.fixture(scope="module")
+def server_clock(tmp_path_factory: pytest.TempPathFactory) -> FrozenClock:
+    return FrozenClock(tmp_path_factory.mktemp("clock"))
+
+
+@pytest.fixture
+def rig_ahead(server_clock: FrozenClock, start_server: Callable[..., Server]) -> Iterator[Rig]:
+    """A rig whose server has a frozen clock that is ahead of `TRUE_TIME`, and not by whole hours."""
+    server_clock.set(int((TRUE_TIME + timedelta(days=200, minutes=25)).timestamp()) * 1_000)
+    server = start_server(environment=server_clock.environment)
+    with EchoMQ(server.url) as mq, server.client() as raw:
+        yield Rig(mq, server.url, raw)
+
+
+def fire_at(rig: Rig, server_clock: FrozenClock, when: datetime) -> int:
+    """Set the server's clock, review and fire the schedules, and return how many jobs are pending."""
+    server_clock.move(int(when.timestamp()) * 1_000, rig.raw.now_ms)
+    return rig.fire(review=True)
+
+
+def test_after_end_schedule_runs_one_interval_after_the_clock_goes_back(
+    rig_ahead: Rig, server_clock: FrozenClock
+) -> None:
+    rig_ahead.send.every(hours=1, name="n", after_end=True).register()
+    rig_ahead.fire()
+    rig_ahead.complete(rig_ahead.claim())
+
+    pending = [fire_at(rig_ahead, server_clock, TRUE_TIME + timedelta(minutes=n)) for n in (0, 59, 60)]
+
+    assert pending == [0, 0, 1]
+
+
+@pytest.mark.parametrize(
+    "schedule",
+    [lambda job: job.every(hours=1, name="n", first_in=600), lambda job: job.cron("10 * * * *", name="n", tz="UTC")],
+    ids=["interval", "cron"],
+)
+def test_schedule_that_has_not_run_yet_runs_on_time_when_the_clock_goes_back(
+    rig_ahead: Rig, server_clock: FrozenClock, schedule: Callable[[Any], Any]
+) -> None:
+    schedule(rig_ahead.send).register()
+
+    pending = [fire_at(rig_ahead, server_clock, TRUE_TIME + timedelta(minutes=n)) for n in (0, 9, 10)]
+
+    assert pending == [0, 0, 1]
