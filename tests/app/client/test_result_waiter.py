@@ -10,6 +10,7 @@ import pickle
 import threading
 import time
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import timedelta
 from typing import Any
@@ -24,9 +25,11 @@ from echomq.errors import (
     JobCancelled,
     JobFailed,
     ResultTimeoutError,
+    ServerError,
 )
 from echomq.protocol.keys import keys
 from echomq.protocol.validation import MAX_SPAN_MS
+from support.apps import burst
 from support.consumer_scene import until
 from support.machine_load import stretched
 from support.servers import Server, wait_until
@@ -162,6 +165,45 @@ async def test_wait_started_during_an_outage_gets_the_result_after_recovery(
         async with EchoMQ(server.url) as other:
             await finish(other, queue, job)
         assert await waiting == 1
+
+
+def test_get_outlasts_a_restart_of_the_server(
+    start_server: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(result_waiter, "POLL_S", 0.01)
+    caplog.set_level(logging.DEBUG, "echomq")
+    server = start_server(aof=True)
+    with ThreadPoolExecutor(1) as thread, EchoMQ(server.url, patience=0) as mq:
+        job = number(mq).enqueue(7)
+        waiting = thread.submit(job.get)
+        wait_until(lambda: listeners(server, job.queue))
+
+        server.kill9()
+        wait_until(lambda: waiting.done() or "could not poll" in caplog.text, what="a failed poll")
+        server.start()
+        with EchoMQ(server.url) as other:
+            number(other)
+            burst(other)
+
+        assert waiting.result() == 7
+
+
+def test_get_raises_when_its_user_loses_the_permission_to_read_the_job(
+    start_server: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(result_waiter, "POLL_S", 0.01)
+    server = start_server()
+    with server.client() as client:
+        client.execute("ACL", "SETUSER", "ann", "on", ">word", "~*", "&*", "+@all")
+        with ThreadPoolExecutor(1) as thread, EchoMQ(server.url.replace("://", "://ann:word@", 1)) as mq:
+            job = number(mq).enqueue(7)
+            waiting = thread.submit(job.get)
+            wait_until(lambda: listeners(server, job.queue))
+
+            client.execute("ACL", "SETUSER", "ann", "resetkeys")
+
+            with pytest.raises(ServerError, match="NOPERM"):
+                waiting.result()
 
 
 async def test_result_arrives_by_polling_when_acl_forbids_subscribing(
