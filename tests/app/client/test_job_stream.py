@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import signal
 import threading
 from collections.abc import AsyncIterator, Iterator
@@ -241,6 +242,54 @@ async def test_outage_does_not_block_yield_and_lost_items_are_rewritten(start_se
             worker.stop()
             await serving
         assert [item async for item in items] == []
+
+
+async def test_listener_catches_up_when_a_full_server_accepts_items_again(start_server, monkeypatch, caplog) -> None:
+    monkeypatch.setattr("echomq.app.jobs.output_writer._RETRY_S", 0.01)
+    server, may_end = start_server(), asyncio.Event()
+    async with EchoMQ(server.url) as mq:
+        conn = await mq.aconnection()
+
+        @mq.job(name="numbers")
+        async def numbers() -> AsyncIterator[int]:
+            await conn.execute("CONFIG", "SET", "maxmemory", 1)
+            for number in range(3):
+                yield number
+            await may_end.wait()
+
+        job = await numbers.aenqueue()
+        serving, items = asyncio.create_task(Worker(mq, burst=True).serve()), aiter(job.stream())
+        try:
+            await until(lambda: "listeners" in caplog.text, "the warning")
+            with server.client() as client:
+                await until(lambda: re.search(rb"OOM:count=\d\d", client.execute("INFO", "errorstats")), "ten refusals")
+            await conn.execute("CONFIG", "SET", "maxmemory", 0)
+            caught_up = [await anext(items) for _ in range(3)]
+        finally:
+            may_end.set()
+            await serving
+
+        assert (caught_up, [item async for item in items]) == ([0, 1, 2], [])
+    (warning,) = [message for message in caplog.messages if job.id in message and "listeners" in message]
+    assert "maxmemory" in warning
+
+
+async def test_job_whose_last_items_are_refused_completes_and_its_listener_gets_them(start_server, monkeypatch) -> None:
+    monkeypatch.setattr("echomq.app.jobs.output_writer._LAST_WRITE_S", 3_600)
+    async with EchoMQ(start_server().url) as mq:
+        conn = await mq.aconnection()
+
+        @mq.job(name="numbers", timeout=7_200)
+        async def numbers() -> AsyncIterator[int]:
+            await conn.execute("CONFIG", "SET", "maxmemory", 1)
+            for number in range(3):
+                yield number
+
+        job = await numbers.aenqueue()
+
+        await Worker(mq, burst=True).serve()
+
+        assert [item async for item in job.stream()] == [0, 1, 2]
 
 
 async def test_stream_items_are_not_broadcast_to_other_cluster_nodes(cluster, queue) -> None:
