@@ -13,6 +13,7 @@ from echomq.protocol.verbs import jobs
 from support.fuzzing.compare_wires import DifferenceError, Tick, WireComparison
 from support.fuzzing.differential import compare
 from support.fuzzing.random_calls import IDS, NOW
+from support.native import Pair
 from support.servers import Kind
 
 SEQUENCES = 60
@@ -61,3 +62,25 @@ def test_comparison_controls_the_server_clock_and_detects_differences(wires: Wir
             client.execute("SCRIPT", "LOAD", wrong_script.source)
             with pytest.raises(DifferenceError, match=seen):
                 wires.play([replace(call, script=wrong_script)])
+
+
+def test_a_time_field_may_differ_by_the_moment_between_a_command_and_its_script(pair: Pair) -> None:
+    job_id, now_ms = pair.mint(), pair.native.now_ms()
+    pair.arrange(lambda scene: scene.run(jobs.enqueue(scene.queue, job_id, b"p")))
+    pair.native.execute("HSET", pair.native.keys.job(job_id), "due_ms", now_ms)
+    pair.script.execute("HSET", pair.script.keys.job(job_id), "due_ms", now_ms + 1)
+
+    assert pair.both(lambda scene: jobs.promote(scene.queue)) == 0
+
+
+def test_a_difference_between_a_command_and_its_script_shows_both_values(pair: Pair) -> None:
+    job_id = pair.mint()
+    payloads = {pair.native.queue: b"from C", pair.script.queue: b"from Lua"}
+
+    with pytest.raises(AssertionError) as failure:
+        pair.both(lambda scene: jobs.enqueue(scene.queue, job_id, payloads[scene.queue]))
+
+    assert str(failure.value).splitlines() == [
+        "the command and its script store different values:",
+        f"job:{job_id}, field b'payload': b'from C' and b'from Lua'",
+    ]

@@ -10,6 +10,9 @@ from echomq.protocol.call import Call
 from support.call_runner import Runner, Scene
 from support.raw import RawClient, ReplyError
 
+_TIME_FIELDS = (b"due_ms",)
+"""The fields that hold a time on the server's clock, which moves on between the command and its script."""
+
 
 class NativeRunner(Runner):
     """Uses the native command wherever there is one, and never falls back to the script."""
@@ -54,8 +57,8 @@ class Pair:
         """Check that both give the same reply (after `view`) and leave the same keys. Return the reply."""
         replies = [plain(scene.runner.reply(build(scene))) for scene in (self.native, self.script)]
         answers = [reply if isinstance(reply, ReplyError) else view(reply) for reply in replies]
-        assert answers[0] == answers[1], "the command answers otherwise than its script"
-        assert self.dump(self.native) == self.dump(self.script), "the command leaves other keys than its script"
+        assert answers[0] == answers[1], f"the command answers {answers[0]!r}, and its script {answers[1]!r}"
+        _check_same(self.dump(self.native), self.dump(self.script), "the command and its script store different values")
         return answers[0]
 
     def refused(self, build: Callable[[Scene], Call[Any]]) -> str:
@@ -63,13 +66,13 @@ class Pair:
         before = self.dump(self.native)
         answer = self.both(build)
         assert isinstance(answer, ReplyError), f"it answered {answer!r}"
-        assert self.dump(self.native) == before, "it was refused and wrote"
+        _check_same(before, self.dump(self.native), "the call was refused, but changed values")
         return str(answer)
 
     def take_missing(self) -> int:
         """Check that both have dropped equally many ids without a row. Return that count, and clear it."""
-        count = self.native.take_missing()
-        assert count == self.script.take_missing(), "the command counts otherwise than its script"
+        count, of_script = self.native.take_missing(), self.script.take_missing()
+        assert count == of_script, f"the command counts {count} ids without a row, and its script {of_script}"
         return count
 
     def left_to_script(self, build: Callable[[Scene], Call[Any]]) -> str:
@@ -77,11 +80,14 @@ class Pair:
         before = self.dump(self.native)
         answer = self.native.runner.reply(build(self.native))
         assert isinstance(answer, ReplyError), f"it answered {answer!r}"
-        assert self.dump(self.native) == before, "it left the call to its script and wrote"
+        _check_same(before, self.dump(self.native), "the command left the call to its script, but changed values")
         return str(answer)
 
-    def dump(self, scene: Scene) -> dict[str, bytes]:
-        """Return each key's content and whether it has a TTL. Timestamps a few seconds apart compare equal."""
+    def dump(self, scene: Scene) -> dict[str, Any]:
+        """Return what a queue stores: each key's content, each hash's fields, and which keys have a TTL.
+
+        Timestamps a few seconds apart compare equal.
+        """
         ask = scene.runner.client.execute_all
         keys = sorted(scene.execute("KEYS", f"{scene.keys.base}*"))
         kinds = [kind if isinstance(kind, str) else kind.decode() for kind in ask([("TYPE", key) for key in keys])]
@@ -93,13 +99,24 @@ class Pair:
         replies = iter(ask(commands))
         out: dict[str, Any] = {}
         for key, kind in zip(keys, kinds, strict=True):
-            content = next(replies)
-            if kind == "zset":
-                content = [(member, _Score(score)) for member, score in content]
-            if kind == "hash" and b"due_ms" in content:
-                content[b"due_ms"] = _Score(content[b"due_ms"])
-            out[key.decode().removeprefix(scene.keys.base)] = (content, next(replies) > 0)
+            name, content = key.decode().removeprefix(scene.keys.base), next(replies)
+            if kind == "hash":
+                for field, value in content.items():
+                    out[f"{name}, field {field!r}"] = _Score(value) if field in _TIME_FIELDS else value
+            elif kind == "zset":
+                out[name] = [(member, _Score(score)) for member, score in content]
+            else:
+                out[name] = content
+            if next(replies) > 0:
+                out[f"{name}, has a TTL"] = True
         return out
+
+
+def _check_same(one: dict[str, Any], other: dict[str, Any], problem: str) -> None:
+    """Fail if two dumps differ, with a line for each key or field that does."""
+    differing = [name for name in sorted(one.keys() | other.keys()) if one.get(name) != other.get(name)]
+    lines = [f"{name}: {one.get(name)!r} and {other.get(name)!r}" for name in differing]
+    assert not lines, "\n".join([f"{problem}:", *lines])
 
 
 def plain(reply: Any) -> Any:
@@ -127,6 +144,9 @@ class _Score(float):
             return NotImplemented
         near = min(self, other) > 1.7e12 and abs(self - other) < 5_000
         return near or float(self) == float(other)
+
+    def __ne__(self, other: object) -> bool:  # `float` has its own, which would ignore the tolerance
+        return not self == other
 
     def __hash__(self) -> int:
         return 0
