@@ -41,8 +41,14 @@ KILLED_MARKS = (
     "<!-- `make bench ONLY=killed` writes what follows -->\n",
     "<!-- `make bench ONLY=killed` wrote what precedes -->\n",
 )
-MANUAL_ROWS = (*REALISTIC, *DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, "start", "due", "memory", *RUNNING_COSTS)
-"""The rows of docs/performance.md. The other rows go into bench/README.md."""
+MANUAL_ROWS = (*REALISTIC, "far-wait", "far-auto", "far-slow", "far-slow-auto", "plain", "plain-ten", "launch", "idle")
+"""The rows of docs/performance.md: those of README.md, and every row in which Celery, Dramatiq or cauli is ahead."""
+OTHER_ROWS = tuple(
+    row
+    for row in (*DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, *RUNNING_COSTS, *RESUMING, *LANES, *TUNED)
+    if row not in MANUAL_ROWS
+)
+"""The rows of the first table under "More comparisons" in bench/README.md."""
 HEADLINES = {
     "spread": "Lateness of a job due every 10 ms: milliseconds, 99th percentile",
     "realistic": "Writing a pydantic model of 1 kB to PostgreSQL: jobs per second",
@@ -57,10 +63,9 @@ ABSENT = {("far-wait", "Celery"): "no async jobs", ("far-auto", "Celery"): "no a
 
 
 def write(field: Field, rounds: Rounds) -> None:
-    other_rows = tuple(row for row in (*RESUMING, *LANES, *TUNED) if row not in MANUAL_ROWS)
     details = (
         method(field, rounds),
-        table(rounds, other_rows),
+        table(rounds, OTHER_ROWS),
         features(rounds),
         f"Microseconds of processor time a job:\n\n{costs(rounds)}",
     )
