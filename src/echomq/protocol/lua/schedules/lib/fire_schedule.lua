@@ -27,7 +27,8 @@ local owed_wakes = 0
 
 -- Make a schedule wait until a job ends. The job gets a `dedup` field, empty if necessary, because every code path that
 -- ends a job with that field calls free_dedup_key, which also releases the schedule. That way, ending any other job
--- needs no extra check. The job `left_id` is in another queue, so it cannot be marked.
+-- needs no extra check. A run that a moved schedule has left in its old queue, `left_id`, cannot be marked.
+-- The release, in release_schedule.lua, deletes the record's `waits_for` and stores the time in its `ended_ms`.
 -- Older clients do not release the schedule when they end the job. So the schedule is also made due in 5 to 60 seconds
 -- to check on the job, and that interval grows with `age`, the time since the last run.
 local function wait_for(id, name, record, age)
@@ -54,7 +55,7 @@ end
 local function is_held_in_lane(record, last_id)
   if not last_id or not record.group or string.find(record.catch_up or '', '^all') then return false end
   if not best_effort('ZSCORE', lane_of(record.group), last_id) then return false end
-  -- The set `paused` has the lanes that are paused without an end, and the rule marks those with an end.
+  -- A lane that is paused without an end is in the set `paused`. A timed pause is a '1' in `lanes:rules`.
   return redis.call('SISMEMBER', base .. 'paused', record.group) == 1
     or best_effort('HGET', base .. 'lanes:rules', record.group .. ':pause') == '1'
 end
@@ -83,6 +84,7 @@ local function admit_occurrence(id, payload, record, last_id)
     local holder = admit_job(id, payload, record)
     if holder ~= 1 then return 'deduplicated', holder end
   else
+    -- This is the cheaper way, for a job whose only option, if any, is its priority.
     new_job(id, payload, record.priority and record)
     owed_wakes = owed_wakes + 1
   end
@@ -94,13 +96,14 @@ local function occurrence_at(i) return ARGV[i], ARGV[i + 1], ARGV[i + 2], ARGV[i
 
 -- Fire the schedule whose arguments are ARGV[from] to ARGV[to]: six for the schedule, then four for each occurrence,
 -- earliest slot first. There may be no occurrence, if the client only advances the schedule or checks on its run.
--- `score` is the schedule's score, or false. The enqueued ids are appended to `ids`. `unsorted` says which kind of
--- stamp the client has read: see schedule_record.lua. The caller has checked the format of the ids.
+-- `score` is the schedule's score, or false. The enqueued ids are appended to `ids`. `unsorted` is true if the
+-- client's stamp is the cheaper kind, made without sorting the fields. The caller has checked the format of the ids.
 -- Returns a verdict, and the schedule's score unless the schedule now waits for a job or was released from that wait:
 --   'lost'        the schedule is gone or unreadable, or has changed since the client read it
 --   'early'       the schedule or an occurrence is not due on the server's clock
 --   'duplicate'   the id of an occurrence is taken
---   'fired'       the schedule was handled, even if nothing was enqueued. Only this verdict writes anything
+--   'fired'       the schedule has advanced or now waits, even if nothing was enqueued. Only this verdict writes
+-- It raises an error if one of the queue's keys has the wrong type.
 local function fire_schedule(kind, score, from, to, ids, unsorted)
   -- `next_slot` is '' and `next_due` is 'inf' if no slot follows. `utc_offset` is the zone's offset at the next slot,
   -- or ''. `skipped` counts the slots that the client has already left out because of `overlap`.
@@ -119,6 +122,7 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
     if id_is_taken(id) then return 'duplicate', score end
     first_slot, final_slot = first_slot or slot, slot
   end
+  -- These sets are searched for the previous run. Despite its name, `schedule` has the queue's delayed jobs.
   if record.overlap or record.after_end then check_types('active', 'pending', 'schedule') end
 
   -- Step 2: wait for the previous run, if the schedule's runs must not overlap. `overlap` 'skip' is left to step 3.
@@ -150,13 +154,17 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
     end
   end
 
-  -- Step 3: enqueue. A slot that has run already, or that would exceed `max_runs`, is ignored. The last slot is no
-  -- bound for an `after_end` schedule, because its slots follow from the ends of its runs.
+  -- Step 3: enqueue. An occurrence is ignored, and does not count as skipped, in three cases:
+  -- * Its slot is not after the last enqueued slot. The stamp only proves that the client's read is fresh, and after a
+  --   change of the schedule or the clock, the client may compute an old slot. The slots of an `after_end` schedule
+  --   follow from the ends of its runs, so they have no such bound.
+  -- * It would exceed `max_runs`.
+  -- * Its slot is in `ran_ahead`, the record's list of slots that ran early because the server's clock was wrong.
   local last_slot = not record.after_end and tonumber(record.last_slot_ms) or -1
   local runs, max_runs = tonumber(record.runs) or 0, tonumber(record.max_runs) or math.huge
   local ids_before_last = record.earlier_ids
   -- `newest` is where the last enqueued occurrence begins in ARGV. `blocker` is the job that was in the way of the last
-  -- skipped occurrence. Each stays nil if there is none.
+  -- skipped occurrence, and nil if a paused lane was. Each is nil if there is no such occurrence.
   local newest, blocker
   for i = from + 6, to, 4 do
     local id, slot_text, _, payload = occurrence_at(i)
@@ -201,9 +209,11 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
   -- `skipped` is still the client's text, unless step 3 has added to it.
   if skipped ~= '0' then best_effort('HINCRBY', record_key, 'skipped', skipped) end
   if not record.after_end then
-    -- If the schedule has waited for its previous run, that wait is over.
+    -- The schedule has advanced, so it forgets any wait for its previous run.
     if record.waits_for or record.ended_ms then redis.call('HDEL', record_key, 'waits_for', 'ended_ms') end
-    -- If the client passed over missed slots, record which ones, in case the server's clock has wrongly jumped ahead.
+    -- The client passed over the slots from the stored one up to the first occurrence, or up to now if there is none.
+    -- Record that gap: if the server's clock has wrongly jumped ahead and is corrected, a client returns to them.
+    -- Without a stored slot, the gap is empty.
     if first_slot ~= record.slot_ms then
       note_gap(record_key, tonumber(record.slot_ms) or math.huge, tonumber(first_slot or now))
     end
