@@ -175,6 +175,35 @@ def test_fire_skips_runs_at_or_before_the_last_fired_time(scene: Scene) -> None:
     assert entry(scene).history.last_slot_ms == slot + 1
 
 
+def test_fire_ignores_a_slot_that_ran_early_while_the_clock_was_ahead(scene: Scene) -> None:
+    slot = put(scene)
+    scene.execute("HSET", scene.keys.cron + ":n", "ran_ahead", f"{slot} {slot}")
+
+    fired = fire(scene, slot, slot + 1)
+
+    assert (fired.admitted, entry(scene).history.last_slot_ms, entry(scene).history.skipped) == (1, slot + 1, 0)
+
+
+def test_fire_records_the_slots_that_it_passes_over(scene: Scene) -> None:
+    slot = put(scene, late_ms=3 * HOUR)
+
+    fire(scene, slot + 3 * HOUR)
+
+    assert entry(scene).history.gap == (slot, slot + 3 * HOUR)
+
+
+@pytest.mark.parametrize(
+    ("next_ms", "offset_ms", "stored"),
+    [(2**52, HOUR, b"%d %d" % (2**52, HOUR)), (2**52, None, None), (None, HOUR, None)],
+)
+def test_fire_stores_the_utc_offset_only_together_with_its_slot(scene: Scene, next_ms, offset_ms, stored) -> None:
+    put(scene)
+
+    scene.run(cron.fire(scene.queue, entry(scene), (), next_slot_ms=next_ms, next_due_ms=next_ms, offset_ms=offset_ms))
+
+    assert scene.execute("HGET", scene.keys.cron + ":n", "slot_offset") == stored
+
+
 def test_fire_with_a_taken_job_id_returns_duplicate_and_writes_nothing(scene: Scene) -> None:
     slot = put(scene)
     taken, finished = scene.minter.mint_many(2)
