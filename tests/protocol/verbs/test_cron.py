@@ -290,6 +290,7 @@ def test_schedule_ends_when_it_has_no_next_run(scene: Scene) -> None:
     call = cron.fire(scene.queue, entry(scene), (one,), next_slot_ms=None, next_due_ms=None)
     assert scene.run(call) == CronFired(Firing.FIRED, None, (one.job_id,))
     assert scene.run(jobs.claim_many(scene.queue, 9)).next_at_ms is None
+    assert scene.execute("HEXISTS", scene.keys.cron + ":n", "slot_ms") == 0
 
 
 def test_runs_use_the_lane_and_dedup_key_of_the_schedule(scene: Scene) -> None:
@@ -306,6 +307,14 @@ def test_runs_use_the_lane_and_dedup_key_of_the_schedule(scene: Scene) -> None:
     assert claimed.group == lane
     scene.run(jobs.complete(scene.queue, claimed.id, 1))
     assert fire(scene, again(scene)).admitted == 1
+
+
+def test_runs_get_the_options_that_the_schedule_stores_as_json(scene: Scene) -> None:
+    slot = put(scene, replace(LINE, options='{"priority":"5"}'))
+
+    fire(scene, slot)
+
+    assert scene.row(entry(scene).history.last_id)[b"priority"] == b"5"
 
 
 def test_schedule_dedup_supports_a_window_and_payload_replacement(scene: Scene) -> None:

@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from echomq.protocol.schedule_records import ScheduleDefinition
-from echomq.protocol.verbs import admin, cron, jobs, lanes
+from echomq.protocol.verbs import admin, admission, cron, jobs, lanes
 from echomq.protocol.verbs.cron import CronFired
 from echomq.protocol.verbs.repeat import Firing
 from support.call_runner import Scene
@@ -48,6 +48,12 @@ def complete_next_job(scene: Scene) -> None:
     scene.run(jobs.complete(scene.queue, claimed.id, 1))
 
 
+def complete_as_an_older_client(scene: Scene, job_id: str) -> None:
+    """Complete the job without releasing the schedule that waits for it."""
+    scene.execute("HDEL", scene.keys.job(job_id), "awaited_by", "dedup")
+    complete_next_job(scene)
+
+
 @pytest.mark.parametrize(("age_ms", "check_in_ms"), [(-HOUR, 5_000), (HOUR, MINUTE)], ids=["new run", "old run"])
 def test_waiting_schedule_keeps_its_slot_and_checks_on_its_run_in_5_to_60_seconds(scene, age_ms, check_in_ms):
     run, slot = first_run(scene, replace(LINE, overlap="wait"))
@@ -71,6 +77,29 @@ def test_schedule_that_has_waited_forgets_the_wait_when_it_advances(scene):
 
     assert fired.admitted == 1
     assert (entry(scene).history.waits_for, entry(scene).history.ended_ms) == ("", None)
+
+
+def test_waiting_schedule_runs_as_soon_as_it_finds_that_an_older_client_ended_its_run(scene):
+    run, slot = first_run(scene, replace(LINE, overlap="wait"))
+    fire(scene, slot)
+    complete_as_an_older_client(scene, run)
+    make_due(scene)
+
+    assert fire(scene, slot).admitted == 1
+
+
+@pytest.mark.parametrize("has_waited", [True, False])
+def test_expiry_counts_from_the_end_of_the_previous_run_only_if_the_schedule_has_waited(scene, has_waited):
+    _, slot = first_run(scene, replace(LINE, overlap="wait", expires_in_ms=MINUTE))
+    if has_waited:
+        fire(scene, slot)
+    complete_next_job(scene)
+    start_ms = entry(scene).history.ended_ms if has_waited else slot
+    due = occurrence(scene, slot, b'{"expires_ms":%d}' % (slot + MINUTE))
+
+    scene.run(cron.fire(scene.queue, entry(scene), (due,), next_slot_ms=None, next_due_ms=None))
+
+    assert scene.row(due.job_id)[b"payload"] == b'{"expires_ms":%d}' % (start_ms + MINUTE)
 
 
 @pytest.mark.parametrize("overlap", ["wait", "cancel"])
@@ -101,11 +130,20 @@ def test_after_end_schedule_does_not_wait_for_its_final_run(scene):
     assert (entry(scene).history.waits_for, entry(scene).next_ms) == ("", None)
 
 
+def test_after_end_schedule_advances_if_its_run_is_deduplicated(scene):
+    slot = put(scene, replace(AFTER_END, dedup="k"))
+    scene.run(admission.admit(scene.queue, scene.mint(), b"p", dedup=admission.Dedup("k")))
+    next_ms = slot + HOUR
+
+    fired = fire(scene, slot, next_ms=next_ms)
+
+    assert fired == CronFired(Firing.FIRED, next_ms, ())
+    assert entry(scene).history.waits_for == ""
+
+
 def test_after_end_schedule_begins_its_period_when_it_finds_that_an_older_client_ended_its_run(scene):
     run, _ = first_run(scene, AFTER_END)
-    # Without these fields, the job ends as it does on an older client, which releases no schedule.
-    scene.execute("HDEL", scene.keys.job(run), "awaited_by", "dedup")
-    complete_next_job(scene)
+    complete_as_an_older_client(scene, run)
     before = scene.now_ms()
 
     fire(scene)
