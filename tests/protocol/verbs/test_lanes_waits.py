@@ -120,3 +120,9 @@ def test_lane_waiting_for_a_job_removed_by_an_older_version_can_be_resumed(scene
     assert (found(scene), claim(scene)) == ([], [])
     scene.run(lanes.resume(scene.queue, A))
     assert claim(scene) == [second]
+
+
+def test_job_that_is_retried_in_its_ordered_lane_counts_as_retrying(scene: Scene) -> None:
+    job_id = awaited(scene)
+
+    assert scene.score("metrics:failing", job_id) == scene.score("resting", A)

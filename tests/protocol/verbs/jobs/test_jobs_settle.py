@@ -7,6 +7,7 @@ from unittest.mock import ANY
 
 import pytest
 
+from echomq.protocol import claim_time
 from echomq.protocol.call import Call
 from echomq.protocol.errors import ServerError, StaleTokenError, StateError
 from echomq.protocol.replies import Completion, Extension, RetryReply
@@ -262,3 +263,23 @@ def test_only_claims_increment_attempts(scene: Scene) -> None:
         assert claimed is not None
         seen.append(claimed.attempts)
     assert seen == [1, 2, 3, 4, 5, 6]
+
+
+def test_retry_refuses_a_maximum_that_is_no_integer(scene: Scene) -> None:
+    call = jobs.retry(scene.queue, make_active(scene), 1, delay_ms=0, max_attempts=2, error="e")
+
+    refusal = scene.refusal(with_args(call, {3: "many"}))
+
+    assert refusal.reply == "ERR retry max must be a non-negative integer"
+
+
+def test_forwarded_job_that_is_gone_gets_no_refund_of_the_rate(scene: Scene) -> None:
+    scene.execute("HSET", scene.keys.meta, "max", "5", "period_ms", "3600000")
+    job_id = make_active(scene)
+    call = claim_time.for_forwarded(jobs.complete(scene.queue, job_id, 1), scene.now_ms())
+    make_active(scene)
+    scene.run(call)
+
+    repeated = scene.run(call)
+
+    assert (repeated, scene.execute("GET", scene.keys.limiter)) == (Completion.GONE, b"1")
