@@ -115,7 +115,6 @@ CASES = {
 }
 
 
-@pytest.mark.table
 @pytest.mark.parametrize("method", CASES)
 async def test_async_method_returns_its_result_and_changes_only_what_it_should(scene: Scene, method: str) -> None:
     case, before = CASES[method], await scene.states()

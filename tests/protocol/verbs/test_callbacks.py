@@ -83,6 +83,14 @@ def test_completing_a_child_with_a_parent_in_another_queue_enqueues_its_callback
     assert pending(other) == [then.id]
 
 
+def test_notice_to_another_queue_is_reported_only_with_a_callback(scene: Scene, other: Scene) -> None:
+    child = Node(other.queue, other.mint(), b"c")
+    scene.finish(flows.add(Node(scene.queue, scene.mint(), b"p", (child,))))
+    scene.run(jobs.claim(other.queue))
+
+    assert scene.run(jobs.complete(other.queue, child.id, 1)) is Completion.RETIRED
+
+
 def test_failure_callback_is_enqueued_for_every_failure_and_death_callback_only_once(scene: Scene) -> None:
     job_id, failed, dead = make_active(scene), next_one(scene), next_one(scene)
     more = jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=2, error="e", then=failed, at_death=dead)

@@ -276,6 +276,14 @@ def test_runs_can_overlap_by_default(scene: Scene) -> None:
     assert waiting(scene) == 2
 
 
+@pytest.mark.leaves_unsound("a key of the queue has the wrong type")
+def test_schedule_that_allows_overlap_fires_although_the_set_of_active_jobs_is_damaged(scene: Scene) -> None:
+    slot = put(scene)
+    scene.execute("SET", scene.keys.active, "text")
+
+    assert fire(scene, slot).admitted == 1
+
+
 def test_schedule_ends_after_max_runs(scene: Scene) -> None:
     slot = put(scene, replace(LINE, max_runs=2), late_ms=HOUR)
     fired = fire(scene, slot, slot + 1, slot + 2)
