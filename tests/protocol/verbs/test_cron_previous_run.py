@@ -178,6 +178,16 @@ def test_schedule_counts_as_blocked_after_three_intervals_and_until_its_next_run
     assert (blocker(scene), scene.score("metrics:blocked", "n")) == (None, None)
 
 
+def test_after_end_schedule_has_no_interval_and_counts_as_blocked_after_an_hour(scene):
+    run, slot = first_run(scene, AFTER_END)
+    before = scene.now_ms()
+
+    fire(scene, slot, next_ms=slot + MINUTE)
+
+    assert blocker(scene) == run
+    assert before <= scene.score("metrics:blocked", "n") - HOUR <= scene.now_ms()
+
+
 def test_schedule_stays_blocked_if_it_advances_without_a_run(scene):
     run, slot = first_run(scene, replace(LINE, overlap="skip"))
     fire(scene, slot, next_ms=slot + 1)
