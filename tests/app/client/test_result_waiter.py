@@ -177,6 +177,9 @@ def test_get_outlasts_a_restart_of_the_server(
         job = number(mq).enqueue(7)
         waiting = thread.submit(job.get)
         wait_until(lambda: listeners(server, job.queue))
+        with server.client() as client:  # the waiter polls only once it has read the reply to its subscription
+            before = client.calls()["evalsha"]
+            wait_until(lambda: client.calls()["evalsha"] > before + 2, what="a poll")
 
         server.kill9()
         wait_until(lambda: waiting.done() or "could not poll" in caplog.text, what="a failed poll")
