@@ -1,0 +1,33 @@
+"""The last release, for the tests that take it from git."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+VERSION, COMMIT = "0.12.0", "848ee0b9"
+ROOT = Path(__file__).parents[2]
+
+
+def git(*words: str) -> bytes:
+    """Run git in this clone. Without the last release's commit, skip the running test, or fail it under CI."""
+    if not shutil.which("git") or _run("cat-file", "-e", COMMIT).returncode:
+        give_up = pytest.fail if os.environ.get("CI") else pytest.skip
+        give_up(f"needs git, and a clone whose history has the commit {COMMIT}")
+    done = _run(*words)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def _run(*words: str) -> subprocess.CompletedProcess[bytes]:
+    return subprocess.run(["git", *words], cwd=ROOT, capture_output=True, check=False)
+
+
+def unpacked(folder: Path) -> Path:
+    """Put the last release's package into a folder, and return the entry for `PYTHONPATH`."""
+    subprocess.run(["tar", "-xf", "-"], cwd=folder, input=git("archive", COMMIT, "src"), check=True)
+    return folder / "src"
