@@ -72,7 +72,7 @@ def write() -> None:
 
 
 def read() -> None:
-    jobs = {name: mq.handle(id) for name, id in json.loads((HOME / "ids.json").read_text()).items()}
+    jobs = {name: mq.handle(job_id) for name, job_id in json.loads((HOME / "ids.json").read_text()).items()}
     bad = []
 
     def same(what: str, got: object, want: object) -> None:
