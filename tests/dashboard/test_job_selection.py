@@ -77,7 +77,7 @@ def test_run_selected_now_keeps_a_wait_that_its_row_did_not_show(mq, queue, was_
     assert job.info().due == due
 
 
-def test_post_in_the_form_of_0_11_ends_any_wait(mq, queue):
+def test_post_without_attempts_ends_any_wait(mq, queue):
     orders = Orders(mq)
     first, second = orders.retrying("by key", "by count")
     orders.recover(first, second)
@@ -89,7 +89,7 @@ def test_post_in_the_form_of_0_11_ends_any_wait(mq, queue):
     assert orders.timed_out == ["by key", "by count"]
 
 
-def test_key_of_0_11_for_a_running_job_is_accepted(mq, queue):
+def test_key_without_attempts_for_a_running_job_is_accepted(mq, queue):
     job = mq.job(name="send")(lambda: None).enqueue()
     mq.run(jobs.claim(queue))
     assert "Nothing changed" in post(mq, "act?do=promote", job=[f"active {queue} {job.id}"]).text

@@ -170,14 +170,14 @@ def filled_in(query: str) -> str:
 
 @pytest.mark.extra
 def test_grafana_deaths_leave_out_cancelled_jobs(tmp_path: Path) -> None:
-    per_scrape = {"cancelled": (15, 15), "mixed": (45, 15), "older-exporter": (15, None)}
+    per_scrape = {"cancelled": (15, 15), "mixed": (45, 15), "no-counter": (15, None)}
     series = [
         {"series": f'echomq_{name}_total{{job="echomq", queue="{queue}"}}', "values": f"1000+{step}x20"}
         for queue, steps in per_scrape.items()
         for name, step in zip(("deaths", "cancelled"), steps, strict=True)
         if step is not None
     ]
-    rates = {"cancelled": 0, "mixed": 2, "older-exporter": 1}
+    rates = {"cancelled": 0, "mixed": 2, "no-counter": 1}
     samples = [{"labels": f'{{queue="{queue}"}}', "value": rate} for queue, rate in rates.items()]
     check = {"expr": f"round({filled_in(QUERIES['Deaths'])}, 0.5)", "eval_time": "5m", "exp_samples": samples}
     test = {"interval": "15s", "input_series": series, "promql_expr_test": [check]}

@@ -17,7 +17,7 @@ import echomq
 from promises.package import HIDDEN, ROOT, describe, find, members
 
 REFERENCE = ROOT / "docs" / "reference"
-_FOR_CONTRIBUTORS = ("architecture.md", "protocol.md", "earlier-releases.md")
+_FOR_CONTRIBUTORS = ("architecture.md", "protocol.md")
 _SPECIAL = ("__enter__", "__aenter__", "__iter__", "__aiter__", "__call__", "__await__")
 """What the manual shows without a name, as `with`, `for`, a call or `await`."""
 

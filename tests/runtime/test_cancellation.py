@@ -85,17 +85,17 @@ async def test_consumer_subscribes_to_cancels_but_not_to_events(scene: ConsumerS
         assert [scene.raw.execute("PUBLISH", scene.key(name), "{}") for name in ("events", "cancels")] == [0, 1]
 
 
-async def test_cancel_request_from_an_older_version_arrives_with_the_next_lease_renewal(scene: ConsumerScene) -> None:
+async def test_cancel_request_from_another_client_arrives_with_the_next_lease_renewal(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
 
     async def handler(job: Claimed) -> None:
-        scene.raw.execute("HSET", scene.key(f"job:{job_id}"), "cancel", "cancelled: older")
+        scene.raw.execute("HSET", scene.key(f"job:{job_id}"), "cancel", "cancelled: other")
         await until(current_token().check)
         current_token().raise_if_cancelled()
 
     async with scene.consuming(handler, beat_ms=MINUTE, lease_ms=LEASE, stuck_ms=HOUR) as consumer:
         await until(lambda: consumer.tally.buried == 1)
-    assert buried(scene, job_id) == "cancelled: older"
+    assert buried(scene, job_id) == "cancelled: other"
 
 
 async def test_plain_function_sees_a_cancel_request_in_its_thread(scene: ConsumerScene) -> None:

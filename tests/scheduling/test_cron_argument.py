@@ -27,7 +27,7 @@ from echomq import Cron, Every, InvalidInputError
         (["@Daily", "0 0 * * *"], "0 0 * * *"),
     ],
 )
-def test_alternative_cron_spellings_are_normalized_for_older_workers(typed: Any, stored: str) -> None:
+def test_alternative_cron_spellings_are_normalized(typed: Any, stored: str) -> None:
     assert Cron(typed).timing.definition.line == stored
     start = datetime(2090, 1, 1, 0, 0, 1, tzinfo=UTC)
     assert Cron(typed, start=start).preview(1) == [next(CronSim(stored, start))]

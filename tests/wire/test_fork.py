@@ -15,13 +15,13 @@ PROGRAM = """
 import asyncio, os, sys, warnings
 warnings.simplefilter("ignore")
 from echomq.identity.minter import minter
-from echomq.wire import AsyncConnector, Options, connect
+from echomq.wire import AsyncConnector, ConnectorOptions, connect
 from support.own_scripts import count
 
 url, queue, kind = sys.argv[1:]
 loop = asyncio.new_event_loop()
 if kind == "awaited":
-    conn = AsyncConnector(url, Options(timeout=30))
+    conn = AsyncConnector(url, ConnectorOptions(timeout=30))
     def run(loop, name): return loop.run_until_complete(conn.run(count(queue, name)))
 else:
     conn = connect(url, timeout=30)
@@ -102,13 +102,13 @@ def test_cluster_router_works_in_parent_and_child_after_fork(cluster: ClusterSer
 
 HELD = """
 import asyncio, os, sys, time
-from echomq.wire import AsyncConnector, Options, connect
+from echomq.wire import AsyncConnector, ConnectorOptions, connect
 from support.own_scripts import count
 
 url, queue, kind = sys.argv[1:]
 loop = asyncio.new_event_loop()
 options = {"name": "parent"}
-conn = AsyncConnector(url, Options(**options)) if kind == "awaited" else connect(url, **options)
+conn = AsyncConnector(url, ConnectorOptions(**options)) if kind == "awaited" else connect(url, **options)
 done = loop.run_until_complete if kind == "awaited" else lambda value: value
 assert done(conn.run(count(queue))) == 1
 reads, writes = os.pipe()

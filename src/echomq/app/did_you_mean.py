@@ -14,11 +14,19 @@ from echomq.identity.text import MAX_CHARS, printable
 F = TypeVar("F", bound=Callable[..., None])
 
 
+def similar(name: str, known: Iterable[str], cutoff: float) -> str:
+    """List up to three known names that are at least `cutoff` similar to the start of `name`, or return ""."""
+    return _listed(get_close_matches(name[:MAX_CHARS], list(known), n=3, cutoff=cutoff))
+
+
 def nearest(name: str, known: Iterable[str]) -> str:
-    """List the known names closest to `name`, for an error message. Only the start of a long name is compared."""
+    """List the known names closest to `name`, or else the first few, for an error message."""
     names = sorted(known)
-    close = get_close_matches(name[:MAX_CHARS], names, n=3, cutoff=0.5)
-    return ", ".join(f"'{printable(candidate)}'" for candidate in close or names[:6]) or "none at all"
+    return similar(name, names, 0.5) or _listed(names[:6]) or "none at all"
+
+
+def _listed(names: Iterable[str]) -> str:
+    return ", ".join(f"'{printable(name)}'" for name in names)
 
 
 def check_keywords(

@@ -56,8 +56,8 @@ def current_slot(times: ScheduleTimes, slot_ms: int, offset_ms: int | None, now_
             # It continues with its next scheduled time, as it does when the clocks change.
             return times.next_slot(min(slot_ms - 1, now_ms))
     # Shift the stored time by the change in the zone's offset, and take the scheduled time nearest to the result. There
-    # may be no exact match: older clients store no offset, and a time in an hour that a clock change skips was stored
-    # as the time after the gap.
+    # may be no exact match: early releases stored no offset, and a time in an hour that a clock change skips was
+    # stored as the time after the gap.
     wanted_ms = slot_ms + shift_ms
     later_ms = times.next_slot(wanted_ms - 1)
     reach_ms = _MAX_SHIFT_MS if later_ms is None else min(later_ms - wanted_ms, _MAX_SHIFT_MS)

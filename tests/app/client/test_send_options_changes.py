@@ -76,7 +76,7 @@ def test_replacing_sends_during_a_run_create_one_follower_that_runs_after_any_ou
     assert s.runs() == [3]
 
 
-def test_a_follower_runs_even_if_an_older_worker_does_not_release_it(s: Scene, server: Server) -> None:
+def test_a_follower_runs_even_if_another_client_does_not_release_it(s: Scene, server: Server) -> None:
     s.newest.enqueue(1)
     running = s.claim()
     s.newest.enqueue(2)

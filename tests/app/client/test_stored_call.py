@@ -64,7 +64,7 @@ def test_each_send_option_round_trips_or_is_rejected(mq: EchoMQ, queue: str, mai
     for each in (mail.options(dedup=Dedup("k", timedelta(hours=1))), mail.options(own_id="17"), mail.throttle("k", 1)):
         options = load_call(json.dumps(stored(each.s())))[0].options
         assert options.for_server == {**each.send_options.for_server, **options.receipt.options}
-        assert stored(each.s())["options"].keys() & {"dedup", "own_id"}, "which makes 0.3 leave the row alone"
+        assert stored(each.s())["options"].keys() & {"dedup", "own_id"}
     for each in (
         mail.debounce("k", 1),
         mail.throttle("k", 1, replace=True),

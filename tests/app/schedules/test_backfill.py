@@ -164,7 +164,7 @@ def test_reading_interval_of_a_job_without_one_fails_with_the_reason(scene: Scen
     scene.mq.run(jobs.enqueue(scene.queue, older.id, '{"v":1,"job":"note","max_attempts":1,"slot_ms":5}'))
     assert scene.mq.drain_blocking().dead == 2
     assert "it was not created by a schedule" in plain.info().error
-    assert "older EchoMQ" in older.info().error
+    assert "doesn't record intervals" in older.info().error
 
 
 def test_unknown_time_zone_blocks_backfill_but_not_run_now(scene: Scene, server: Server) -> None:

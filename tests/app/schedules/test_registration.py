@@ -1,4 +1,4 @@
-"""What is stored and fired when schedules wait, change, are paused, or meet other zone data and older clients."""
+"""What is stored and fired when schedules wait, change, are paused, or meet other zone data and other clients."""
 
 from __future__ import annotations
 
@@ -129,7 +129,7 @@ def test_changing_overlap_moves_the_schedule_between_registries_with_its_history
         assert [each.next_run for each in rig.mq.schedules()] == [before.next_run]
 
 
-def test_older_client_can_overwrite_a_schedule_whose_overlap_policy_is_wait(rig: Rig) -> None:
+def test_another_client_can_overwrite_a_schedule_whose_overlap_policy_is_wait(rig: Rig) -> None:
     rig.send.every(hours=1, name="n", overlap="wait").register()
     rig.mq.run(repeat.upsert(rig.queue, "n", every_ms=2 * HOUR, template=b"old", first_in_ms=0))
     assert [each.every for each in (rig.info, *rig.mq.schedules())] == [timedelta(hours=2)] * 2
@@ -219,7 +219,7 @@ def test_raising_max_runs_does_not_repeat_a_run_with_the_after_end_option(rig: R
     assert (rig.fire(0.5), rig.fire(0.5)) == (0, 1)
 
 
-def test_after_end_option_still_works_after_a_pause_or_rename_and_with_an_older_worker(rig: Rig) -> None:
+def test_after_end_option_still_works_after_a_pause_or_rename_and_with_another_client(rig: Rig) -> None:
     schedule = rig.send.every(hours=1, name="m", after_end=True, max_runs=3)
     schedule.register()
     rig.fire()
@@ -233,7 +233,7 @@ def test_after_end_option_still_works_after_a_pause_or_rename_and_with_an_older_
     rig.handle.resume()
     assert (rig.fire(0.25), rig.fire(0.25)) == (0, 1)
     job = rig.claim()
-    rig.raw.execute("HDEL", rig.keys.job(job.id), "awaited_by")  # as an older worker ignores it
+    rig.raw.execute("HDEL", rig.keys.job(job.id), "awaited_by")  # as another client ignores it
     rig.complete(job)
     assert (rig.fire(0.5), rig.fire(1), rig.info.over) == (0, 1, True)
 

@@ -89,7 +89,7 @@ def test_cancel_of_a_pending_job_is_published_to_workers_only_if_it_has_on_dead(
         assert json.loads(listener.receive()[2])["job"] == with_callback
 
 
-@pytest.mark.parametrize("channel", ["cancels", "events"])  # older workers listen on the latter
+@pytest.mark.parametrize("channel", ["cancels", "events"])  # for workers, and for `events()`
 @pytest.mark.parametrize("group", [None, A])
 def test_cancelling_an_active_job_stores_the_request_and_notifies_its_worker(
     server: Server, scene: Scene, group: str | None, channel: str

@@ -262,11 +262,11 @@ def test_invalid_dedup_window_is_rejected(window: Any) -> None:
         admit("q", "JOB0NgWEfAEJfs", b"p", dedup=Dedup("k", window_ms=window))
 
 
-def test_follower_is_promoted_if_an_older_client_has_ended_its_predecessor(scene: Scene) -> None:
+def test_follower_is_promoted_if_another_client_has_ended_its_predecessor(scene: Scene) -> None:
     running = send(scene, replace=True).id
     scene.run(jobs.claim(scene.queue))
     follower = send(scene, replace=True).id
-    # Without these fields, the job ends as it does on an older client, which releases no follower.
+    # Without these fields, the job ends as it does on another client, which releases no follower.
     scene.execute("HDEL", scene.keys.job(running), "follower", "dedup")
     scene.run(jobs.complete(scene.queue, running, 1))
     scene.fall_due(follower)

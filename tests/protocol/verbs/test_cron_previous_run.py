@@ -48,7 +48,7 @@ def complete_next_job(scene: Scene) -> None:
     scene.run(jobs.complete(scene.queue, claimed.id, 1))
 
 
-def complete_as_an_older_client(scene: Scene, job_id: str) -> None:
+def complete_as_another_client(scene: Scene, job_id: str) -> None:
     """Complete the job without releasing the schedule that waits for it."""
     scene.execute("HDEL", scene.keys.job(job_id), "awaited_by", "dedup")
     complete_next_job(scene)
@@ -79,10 +79,10 @@ def test_schedule_that_has_waited_forgets_the_wait_when_it_advances(scene):
     assert (entry(scene).history.waits_for, entry(scene).history.ended_ms) == ("", None)
 
 
-def test_waiting_schedule_runs_as_soon_as_it_finds_that_an_older_client_ended_its_run(scene):
+def test_waiting_schedule_runs_as_soon_as_it_finds_that_another_client_ended_its_run(scene):
     run, slot = first_run(scene, replace(LINE, overlap="wait"))
     fire(scene, slot)
-    complete_as_an_older_client(scene, run)
+    complete_as_another_client(scene, run)
     make_due(scene)
 
     assert fire(scene, slot).admitted == 1
@@ -141,9 +141,9 @@ def test_after_end_schedule_advances_if_its_run_is_deduplicated(scene):
     assert entry(scene).history.waits_for == ""
 
 
-def test_after_end_schedule_begins_its_period_when_it_finds_that_an_older_client_ended_its_run(scene):
+def test_after_end_schedule_begins_its_period_when_it_finds_that_another_client_ended_its_run(scene):
     run, _ = first_run(scene, AFTER_END)
-    complete_as_an_older_client(scene, run)
+    complete_as_another_client(scene, run)
     before = scene.now_ms()
 
     fire(scene)

@@ -92,7 +92,7 @@ def test_randomly_paused_and_resumed_lanes_are_served_in_round_robin_order(scene
     assert not {"ring", "ring:stale"} & keys_left(scene)
 
 
-def test_resumed_lane_is_served_after_an_older_worker_removed_its_ring_entry(scene: Scene) -> None:
+def test_resumed_lane_is_served_after_another_client_removed_its_ring_entry(scene: Scene) -> None:
     groups = fill(scene, 200)
     scene.run(lanes.pause(scene.queue, groups[100]))
     assert scene.execute("LREM", scene.keys.ring, 0, groups[100]) == 1
@@ -146,7 +146,7 @@ def test_lane_name_is_kept_while_a_limit_weight_or_pause_is_set(scene: Scene) ->
         assert keys_left(scene) == set()
 
 
-def test_audit_deletes_lane_names_from_an_older_version_only_if_unused(scene: Scene) -> None:
+def test_audit_deletes_lane_names_from_another_client_only_if_unused(scene: Scene) -> None:
     named(scene, at_ms=scene.now_ms() + HOUR)
     scene.execute("DEL", scene.keys.base + "lanes:jobs")
     scene.execute("HSET", scene.keys.lanes, lanes.lane_id("done"), "done")

@@ -1,4 +1,4 @@
-"""Rules, rests and weights where the model of test_lanes_rates.py does not go: many lanes, damage, older versions."""
+"""Rules, rests and weights where the model of test_lanes_rates.py does not go: many lanes, damage, other clients."""
 
 from __future__ import annotations
 
@@ -160,10 +160,10 @@ def test_wrong_type_rate_key_blocks_the_lane_and_is_reported_by_audit(scene: Sce
     assert [name in str(breach) for breach in found(scene, mend=True)] == [True]
 
 
-# An older version knows only `glimit`. tests/promises/stored has what a real one left.
+# Another client knows only `glimit`, as 0.2 did. tests/promises/stored has what that release left.
 
 
-def test_limit_set_by_an_older_version_is_treated_as_an_operator_override(scene: Scene) -> None:
+def test_limit_set_by_another_client_is_treated_as_an_operator_override(scene: Scene) -> None:
     send(scene, "1 0 0", *"aaaa")
     scene.execute("HSET", scene.keys.glimit, A, 3)
     send(scene, "2 0 0", "a")
@@ -172,7 +172,7 @@ def test_limit_set_by_an_older_version_is_treated_as_an_operator_override(scene:
     ]
 
 
-def test_limit_removed_by_an_older_version_is_restored_by_the_next_send(scene: Scene) -> None:
+def test_limit_removed_by_another_client_is_restored_by_the_next_send(scene: Scene) -> None:
     send(scene, "1 0 0", *"aaaa")
     scene.execute("HDEL", scene.keys.glimit, A)
     send(scene, "1 0 0", "a")
@@ -180,7 +180,7 @@ def test_limit_removed_by_an_older_version_is_restored_by_the_next_send(scene: S
 
 
 @pytest.mark.parametrize("lifted", [False, True])
-def test_audit_clears_the_limit_of_a_lane_emptied_by_an_older_version(scene: Scene, lifted: bool) -> None:
+def test_audit_clears_the_limit_of_a_lane_emptied_by_another_client(scene: Scene, lifted: bool) -> None:
     (job_id,) = send(scene, "1 0 0", "a")
     send(scene, "1 0 0", "b", delay_ms=HOUR)
     scene.execute("DEL", scene.keys.job(job_id), scene.keys.lane(A), scene.keys.ring)

@@ -1,4 +1,4 @@
-"""A lane that waits for a job, where the scenarios and the state machine do not go: keys, rates and older versions."""
+"""A lane that waits for a job, where the scenarios and the state machine do not go: keys, rates and other clients."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def test_failed_job_with_a_pending_replacement_reruns_at_once_with_the_new_paylo
     assert (claim(scene), scene.row(job_id)[b"payload"]) == ([job_id], b"new")
 
 
-def test_lane_waiting_for_a_job_removed_by_an_older_version_can_be_resumed(scene: Scene) -> None:
+def test_lane_waiting_for_a_job_removed_by_another_client_can_be_resumed(scene: Scene) -> None:
     job_id, second = awaited(scene), send(scene)
     pause, ends_ms = scene.execute("HGET", scene.keys.lanes_rules, f"{A}:pause"), scene.score("resting", A)
     scene.run(admin.cancel_job(scene.queue, job_id))

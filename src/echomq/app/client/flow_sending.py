@@ -141,8 +141,8 @@ class _Numbering:
             if sent.expires_ms is not None and (children or planned.shares):
                 options["expires_in"] = str(sent.expires_ms)
             previous_shares = planned.shares if children or shares_child else 0
-            # Move the priority from the options to the node's own field. A worker may have to finish adding the flow,
-            # and older workers look for the priority there.
+            # Move the priority from the options to the node's own field, where a worker that has to finish adding the
+            # flow looks for it.
             priority = int(options.pop("priority", 0))
             nodes.append(Node(job.queue, job_id, payload, children, planned.on_death, shares_child, priority, options))
             all_options.append(options)

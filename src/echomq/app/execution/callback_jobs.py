@@ -121,7 +121,7 @@ class CallbackFactory:
         members = msgspec.json.decode(claimed.payload, type=dict[str, msgspec.Raw])
         del members["forward"]
         try:
-            # After the first claim, a missing receipt proves nothing, because workers before 0.6 write none.
+            # After the first claim, a missing receipt proves nothing, because releases before 0.6 stored none.
             receipt = receipt_of(members, claimed.id, None if claimed.attempts == 1 else 0)
             options = msgspec.structs.replace(stored_options({**envelope.forward}), id=claimed.id, receipt=receipt)
             queue = self._mq.checked_queue(self._mq.full_queue_name(options.queue or ""))

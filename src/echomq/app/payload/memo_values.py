@@ -27,10 +27,7 @@ from echomq.protocol.validation import new_name
 T = TypeVar("T")
 
 _UNSET_PREFIX: Final = b"=|unset:"
-"""The start of the type name that lists a value's unset model fields (protocol §15).
-
-Release 0.5 takes it for an unknown member of a union, and then decodes the value by its annotation.
-"""
+"""The start of the type name that lists a value's unset model fields (protocol §15)."""
 
 _defined: Final[WeakValueDictionary[int, Signal[Any]]] = WeakValueDictionary()
 """Weak references to the `Signal` objects that are defined in this process.
@@ -127,7 +124,7 @@ class ValueWithUnset(MemoValue):
         data = super()._kept(value)
         if self._parameter.may_hold_models and (unset := find_unset([value], {})):
             # The list passes through the codec, since a path can contain the keys of the user's dicts. It is
-            # compressed because release 0.5, and a signal's sender, count it towards the memo's size.
+            # compressed because a signal's sender counts it towards the memo's size.
             listed = zlib.compress(self._unset_form().stored(unset)[0])
             return b"%b%b %b" % (_UNSET_PREFIX, b64encode(listed), data)
         return data

@@ -1,7 +1,7 @@
 """Writes a pydantic model as input for its own validators, for a model that can't read its usual JSON.
 
 A model's output need not be valid input: an alias may apply in one direction only, and pydantic doesn't validate
-defaults. Only the writer adapts. Readers validate this JSON like any other, so earlier releases read it too.
+defaults. Only the writer adapts. Readers validate this JSON like any other.
 """
 
 from __future__ import annotations

@@ -61,7 +61,7 @@ def _claim_ghost(scene: ScenarioQueue) -> None:
 @scenario("ghosts_elsewhere", "Any verb that finds an id without a row drops it and creates no job.", strays=True)
 def _ghosts(scene: ScenarioQueue) -> None:
     def keys_left() -> list[str]:
-        return [name for name in scene.existing_keys() if name != "missing"]  # a native module before 0.10 has no count
+        return [name for name in scene.existing_keys() if name != "missing"]  # an outdated native module has no count
 
     ghost = scene.mint()
     for verb, call in (("sweep", jobs.sweep(scene.queue, max_stalled=1)), ("reap", jobs.reap(scene.queue))):

@@ -206,7 +206,7 @@ def _put_plan(scene: ScenarioQueue, definition: ScheduleDefinition) -> tuple[int
 
 @scenario(
     "plans_apart",
-    "A schedule that older clients would misread is kept in plans, and is superseded if they register its name.",
+    "A schedule that other clients would misread is kept in plans, and is superseded if they register its name.",
 )
 def _plans_apart(scene: ScenarioQueue) -> None:
     slot, _ = _put_plan(scene, replace(_HOURLY, exclude="2030-12-24"))

@@ -538,9 +538,8 @@ class _Packed(msgspec.Struct, array_like=True):
 
 
 def _packed(nodes: Iterable[_NodeAndParent]) -> bytes:
-    # Older workers expect exactly five values per entry, and drop a backup that has more. So `shares_child` is omitted
-    # when false, and a node's priority and options are stored as extra entries, under a fake parent id that older
-    # workers never look up.
+    # In the stored format, `shares_child` is omitted when false, and a node's priority and options are extra entries
+    # under a fake parent id. Don't append values to an entry: the last release would ignore them without an error.
     entries: list[tuple[object, ...]] = []
     for node, parent in nodes:
         values = (node.queue, node.id, payload_of(node.payload), node.on_death, parent and parent.id)

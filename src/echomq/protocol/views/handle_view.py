@@ -47,7 +47,7 @@ def kept_payload(queue: str, job_id: str) -> Call[bytes]:
 def progress_value(text: str | None, *, number: bool) -> float | str | None:
     """Decode a job's stored progress, as a number if its `number` flag is set.
 
-    If it does not parse as a number, return the text, because an older worker may have left the flag set.
+    If it does not parse as a number, return the text, because another client may have left the flag set.
     """
     if number and text is not None:
         for kind in (int, float):

@@ -77,10 +77,10 @@ def test_cancelling_retrying_jobs_spares_one_that_has_recovered_and_already_left
     assert (mq.inspect.jobs(state="retrying").cancel(), job.state()) == (0, State.SCHEDULED)
 
 
-def test_cancelling_retrying_jobs_spares_a_wait_that_an_older_worker_began(mq, after_the_search, server, queue):
+def test_cancelling_retrying_jobs_spares_a_wait_that_another_client_began(mq, after_the_search, server, queue):
     orders = Orders(mq)
     (job,) = orders.retrying("recovers")
-    with server.client() as client:  # older workers do not write the field `recovered`
+    with server.client() as client:  # other clients do not write the field `recovered`
         after_the_search(lambda: (orders.recover(job), client.execute("HDEL", keys(queue).job(job.id), "recovered")))
         assert mq.inspect.jobs(state="retrying").cancel() == 0
 

@@ -150,7 +150,7 @@ def test_cancelled_or_removed_flow_is_no_longer_counted_as_awaiting_children(
     assert waiting(mq) == (0, 0)
 
 
-def test_parents_from_older_versions_are_listed_once_and_stale_entries_removed(
+def test_parents_from_other_clients_are_listed_once_and_stale_entries_removed(
     mq: EchoMQ, steps: Steps, server: Server
 ) -> None:
     ids = [flow(steps.near.s("top"), [steps.near.s("child")]).enqueue().job.id for _ in range(7)]

@@ -188,7 +188,7 @@ def test_known_node_options_are_stored_in_the_job_row(scene: Scene, in_steps: bo
     assert b"unknown" not in scene.row(second)
 
 
-def test_stored_flow_part_stays_readable_by_older_workers(scene: Scene) -> None:
+def test_stored_flow_part_has_its_nodes_as_the_first_value(scene: Scene) -> None:
     root, child = scene.minter.mint_many(2)
     parts = [[NodeArgs(root, b"p", "", "", 1, (("unknown", 1),))], [NodeArgs(child, b"p", root, "fp", 0)]]
     list(islice(one_by_one(scene, add_in_steps(scene.queue, parts)), ACCEPTED + 1))

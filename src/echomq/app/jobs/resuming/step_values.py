@@ -131,8 +131,8 @@ class StepValue(ValueWithUnset):
 def split_unset(data: bytes) -> tuple[bytes, bytes]:
     """Split the value of a union's member into the value to record, and the prefix that lists its unset fields.
 
-    Release 0.5 accepts only the member's name before such a value, so the prefix needs a separate memo entry. Any other
-    value is returned whole, with an empty prefix.
+    A stored value has only the member's name before it, so the prefix needs a separate memo entry (protocol §15). Any
+    other value is returned whole, with an empty prefix.
     """
     name, rest = split_type(data)
     size = unset_bytes(rest)

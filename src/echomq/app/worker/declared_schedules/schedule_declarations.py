@@ -128,7 +128,7 @@ class Declaration:
             return True
         if app := stored.text("app"):
             return app == mq.default_queue
-        prefix, known = mq.scope()  # an older EchoMQ stored the schedule, without the `app` field
+        prefix, known = mq.scope()  # 0.1 and 0.2 stored schedules without the `app` field
         return queue in known or (self.place.queue != mq.default_queue and ":" not in queue.removeprefix(prefix))
 
     def _arguments_in(self, template: bytes) -> object:

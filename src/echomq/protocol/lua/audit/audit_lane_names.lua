@@ -12,7 +12,7 @@ collect_garbage(12)
 for i = 1, #ARGV, 2 do
   local group = ARGV[i]
   if lane_idle(group) and (redis.call('HGET', base .. 'lanes:jobs', group) or '') == ARGV[i + 1] then
-    write_rule(group, group, nil) -- also if an older version has taken the lane out of `glimit`
+    write_rule(group, group, nil) -- also if another client has taken the lane out of `glimit`
     forget_lane(group)
   end
 end

@@ -11,7 +11,7 @@
 redis.call('LLEN', base .. 'flow:adding')
 if redis.call('HEXISTS', KEYS[1], 'next') == 1 then return 1 end
 local nodes, options = flow_arguments(5)
--- Pack the options as a second MessagePack value after the nodes, because older workers read only the first value.
+-- A stored part is one MessagePack value for the nodes, and a second one if they have options.
 redis.call('HSET', KEYS[1], ARGV[2], cmsgpack.pack(nodes) .. (next(options) and cmsgpack.pack(options) or ''))
 redis.call('PEXPIRE', KEYS[1], ARGV[4])
 if redis.call('HLEN', KEYS[1]) < tonumber(ARGV[3]) then return 0 end

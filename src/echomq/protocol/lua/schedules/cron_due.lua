@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
 -- cron due: list the due schedules of all registries with their records, oldest first (protocol §9). Names
--- without a record are removed, as are those in `plans` that an older client has replaced.
+-- without a record are removed, as are those in `plans` that another client has replaced.
 -- KEYS[1] -> repeat   KEYS[2] -> cron
 -- ARGV[1] -> now ms   ARGV[2] -> limit per registry   ARGV[3] -> 1 to return nothing if the queue is paused
 -- returns the reply of repeat_due.lua, and {{name, registry, schedule_record} ...}

@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
 -- cron scan: scan a page of a queue's schedules, and list those whose next run may be wrong because the time-zone data
--- changed or the clock went back (protocol §9). Also removes schedules from `plans` that an older client has replaced.
+-- changed or the clock went back (protocol §9). Also removes schedules from `plans` that another client has replaced.
 -- KEYS[1] -> cron
 -- ARGV[1] -> the registry: 1 repeat, 2 cron, 3 plans   ARGV[2] -> its cursor
 -- ARGV[3] -> how many ms in the future a record's times may be before the schedule is listed

@@ -4,7 +4,7 @@
 -- @include best_effort
 
 local function deleted_child(id, named, last_error)
-  -- Older versions don't write `deleted_child`, so also look for the child's id in the parent's error.
+  -- 0.1 and 0.2 didn't store `deleted_child`, so also look for the child's id in the parent's error.
   local killer, reason = string.match(last_error or '', '^child (%w+) failed: (%l+)$')
   local deleted = named or (is_deletion(reason) and killer)
   -- If the child's id was taken, a row with that id is the other job's.

@@ -20,7 +20,7 @@ local function release_parent(id)
     restart_expiry(id, due)
   end
   wake(1)
-  -- Older versions do not remove parents from `flow:parents`, so each release checks two random entries and removes
+  -- Other clients do not remove parents from `flow:parents`, so each release checks two random entries and removes
   -- stale ones.
   local parents = base .. 'flow:parents'
   best_effort('ZREM', parents, id)

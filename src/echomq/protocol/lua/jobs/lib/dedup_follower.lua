@@ -1,7 +1,7 @@
 -- A follower is a job that was sent while the holder of its deduplication key was running, and that runs after the
 -- holder ends (protocol §7). It waits in `schedule` with the fields `behind` (the running job) and `due` (its own due
 -- time), and the running job's row names it in `follower`. free_dedup_key releases the follower when the holder ends.
--- Older clients do not release followers, so the follower's score is a time at which to check on the holder again.
+-- Other clients do not release followers, so the follower's score is a time at which to check on the holder again.
 -- @include read_row
 -- @include dedup_follower_time
 -- @include restart_expiry

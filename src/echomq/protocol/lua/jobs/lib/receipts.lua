@@ -19,7 +19,7 @@ local function proof_ms(id, options)
 end
 
 -- For a call that has no receipt and whose id is taken, return whether the id is certainly another job's. A job that
--- still has a row is recognized by the token in its payload, even if a client before 0.6 sent it.
+-- still has a row is recognized by the token in its payload, even if it was sent without a receipt.
 local function is_another_job(id, options)
   local row = read_row(id, 'payload')
   if not row then return proof_ms(id, options) > 0 end

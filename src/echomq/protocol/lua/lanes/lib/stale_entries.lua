@@ -3,7 +3,7 @@
 -- (protocol §6). For each such lane, `ring:stale` holds the number of stale entries and the position of the newest
 -- entry. Positions are offset by the field ':head', which counts the entries that have been removed from the head of
 -- the ring.
--- This data is only a hint, because older versions change the ring without updating it. The functions are created on
+-- This data is only a hint, because other clients change the ring without updating it. The functions are created on
 -- first use.
 -- @include key_prefix
 -- @include best_effort

@@ -2,7 +2,7 @@
 -- cron_fire.lua and cron_fire_many.lua call fire_schedule, which is the last function of this file.
 --
 -- A schedule has a record, which is the hash `<kind>:<name>`, and a score in the sorted set `<kind>`, which is the time
--- at which it is next due. `kind` is 'cron', or 'plans' for the schedules that older clients would not understand.
+-- at which it is next due. `kind` is 'cron', or 'plans' for the schedules with options that `cron` lacks.
 -- Only plans wait for their previous run: those with `after_end`, and those whose `overlap` is 'wait' or 'cancel'.
 -- A slot is one of the schedule's times, and an occurrence is the job for one slot. A slot is due at its time plus the
 -- jitter. All times are in milliseconds.
@@ -29,7 +29,7 @@ local owed_wakes = 0
 -- ends a job with that field calls free_dedup_key, which also releases the schedule. That way, ending any other job
 -- needs no extra check. A run that a moved schedule has left in its old queue, `left_id`, cannot be marked.
 -- The release, in release_schedule.lua, deletes the record's `waits_for` and stores the time in its `ended_ms`.
--- Older clients do not release the schedule when they end the job. So the schedule is also made due in 5 to 60 seconds
+-- Other clients do not release the schedule when they end the job. So the schedule is also made due in 5 to 60 seconds
 -- to check on the job, and that interval grows with `age`, the time since the last run.
 local function wait_for(id, name, record, age)
   local record_key = base .. 'plans:' .. name

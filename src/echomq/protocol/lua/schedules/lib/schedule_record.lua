@@ -41,7 +41,7 @@ local function stamp_of(kind, name) return schedule_record(kind, name)[2] or '' 
 
 local function is_record(key) return redis.call('TYPE', key).ok == 'hash' end
 
--- Return whether to look for a schedule in `cron` or in `plans`; the caller checks `repeat` separately. Older clients
+-- Return whether to look for a schedule in `cron` or in `plans`; the caller checks `repeat` separately. Other clients
 -- do not know `plans`, so they can register the same name elsewhere and leave an outdated record there. A record in
 -- `plans` therefore counts only if the name has no record in another registry.
 local function registry_of(name)
