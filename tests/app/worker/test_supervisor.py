@@ -214,8 +214,8 @@ def test_burst_ends_at_the_fifth_crash_before_any_worker_has_served(
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("crashes", "options"),
-    [(range(1, 5), "burst=True"), (range(2, 7), "burst=True, max_jobs=1, concurrency=1"), (range(1, 6), "burst=False")],
-    ids=["four crashes", "after a worker has served", "without burst"],
+    [(range(1, 5), "burst=True"), (range(1, 6), "burst=False")],
+    ids=["four crashes", "without burst"],
 )
 def test_supervisor_outlasts_other_crashes_at_the_start(
     app: EchoMQ, server: Server, queue: str, tmp_path: Path, crashes: range, options: str
@@ -226,6 +226,18 @@ def test_supervisor_outlasts_other_crashes_at_the_start(
         process.signal(signal.SIGTERM)
         process.wait()
     assert len(noted(tmp_path / "starts")) > crashes[-1]
+
+
+@pytest.mark.slow
+def test_crashes_after_a_worker_has_served_do_not_end_a_burst(
+    app: EchoMQ, server: Server, queue: str, tmp_path: Path
+) -> None:
+    jobs = [app.jobs["work"].enqueue(number) for number in range(2)]
+    with supervising(tmp_path, server, queue, range(2, 8), "burst=True, max_jobs=1, concurrency=1") as process:
+        assert process.wait() == 0, process.log
+    assert [job.state() for job in jobs] == [State.COMPLETED] * 2
+    assert process.log.count("ended with exit code 70") == 6
+    assert "ran no job" not in process.log
 
 
 @pytest.mark.slow
