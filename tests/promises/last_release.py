@@ -27,7 +27,9 @@ def _run(*words: str) -> subprocess.CompletedProcess[bytes]:
     return subprocess.run(["git", *words], cwd=ROOT, capture_output=True, check=False)
 
 
-def unpacked(folder: Path) -> Path:
-    """Put the last release's package into a folder, and return the entry for `PYTHONPATH`."""
-    subprocess.run(["tar", "-xf", "-"], cwd=folder, input=git("archive", COMMIT, "src"), check=True)
-    return folder / "src"
+def python_path(folder: Path) -> str:
+    """Put the last release into a new folder, and return its own version of `support.subprocesses.PATIENT_SOURCE`."""
+    parts = ("src", "tests/support/programs/patient")
+    folder.mkdir()
+    subprocess.run(["tar", "-xf", "-"], cwd=folder, input=git("archive", COMMIT, *parts), check=True)
+    return os.pathsep.join(str(folder / part) for part in parts)

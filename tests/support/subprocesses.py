@@ -101,11 +101,12 @@ class Process:
         url: str | None = None,
         home: str = "",
         command: tuple[str, ...] = ("-m", "echomq.cli", "worker", "tasks:mq"),
+        python_path: str = PATIENT_SOURCE,
     ) -> None:
         (folder / "tasks.py").write_text(tasks)
         if os.environ.get(PRELOAD) and {"worker", "echomq_worker"} & {*command} and "--reload" not in options:
             options = (*options, "--preload")
-        environment = {"ECHOMQ_URL": server.url if url is None else url, "QUEUE": queue, "PYTHONPATH": PATIENT_SOURCE}
+        environment = {"ECHOMQ_URL": server.url if url is None else url, "QUEUE": queue, "PYTHONPATH": python_path}
         environment = os.environ | environment | ({"ECHOMQ_HOME": home} if home else {})
         words, pipe = [*command, *options], subprocess.PIPE
         # `--preload` forks the worker as it is after its own imports, so such a worker is never a fork itself.
