@@ -14,7 +14,8 @@ from pathlib import Path
 from echomq import EchoMQ, Every, __version__, chain, current_job
 
 HERE = Path(__file__).parent
-IS_NEW = HERE.name.startswith("new")
+IS_NEW = False
+"""The test edits this line. If the same source declared a schedule in two queues, those would be separate schedules."""
 TIMES = {"milliseconds": 200, "anchor": datetime(2020, 1, 1, tzinfo=UTC)}
 """With an anchor, two copies of a schedule would have the same times."""
 

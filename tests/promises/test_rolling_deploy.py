@@ -63,7 +63,8 @@ class Site:
     def _start(self, role: str, release: str) -> Process:
         # Each process writes its own `tasks.py`, so that none reads the file while another one writes it.
         (folder := self._folder / f"{release} {role}").mkdir(exist_ok=True)
-        process = Process(folder, TASKS, self._server, "", command=COMMANDS[role], python_path=self._paths[release])
+        tasks = TASKS.replace("IS_NEW = False", f"IS_NEW = {release == 'new'}")
+        process = Process(folder, tasks, self._server, "", command=COMMANDS[role], python_path=self._paths[release])
         self._stack.callback(lambda: print(release, role, process.log[-5_000:]))  # shown if the test fails
         return self._stack.enter_context(closing(process))
 
