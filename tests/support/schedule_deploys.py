@@ -106,7 +106,7 @@ class Live:
         """Do what a running worker does every few seconds."""
         for place in self.sync.served:
             self.mq.run(self.sync.check(place))
-        if {Finding.LOST, Finding.CANCELLED} & set(self.sync.findings.values()):
+        if Finding.LOST in self.sync.findings.values():
             self._search()
         self.mq.run(self.sync.clear_up(20))
 

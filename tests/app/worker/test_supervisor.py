@@ -188,15 +188,17 @@ def test_worker_startup_error_is_printed_once_and_sets_the_exit_code(
 CRASHES = """
 note("starts", 0)
 if len((here / "starts").read_text().splitlines()) in {}:
-    os._exit(70)
+    {}
 """
 
 
-def supervising(folder: Path, server: Server, queue: str, crashes: range, options: str) -> closing[Process]:
+def supervising(
+    folder: Path, server: Server, queue: str, crashes: range, options: str, crash: str = "os._exit(70)"
+) -> closing[Process]:
     """Start a supervisor that replaces workers without a delay. The starts numbered `crashes` end in the import."""
     program = "from echomq.app.worker import supervisor as s; s.delay_ms = lambda *_: 0; s._STEADY_S = 0; "
     program += f"s.Supervisor('tasks:mq', processes=1, {options}).run()"
-    return closing(Process(folder, TASKS + CRASHES.format(crashes), server, queue, command=("-c", program)))
+    return closing(Process(folder, TASKS + CRASHES.format(crashes, crash), server, queue, command=("-c", program)))
 
 
 @pytest.mark.slow
@@ -229,14 +231,15 @@ def test_supervisor_outlasts_other_crashes_at_the_start(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("crash", "logged"), [("os._exit(70)", "exit code 70"), ("import gone", "failed to start")])
 def test_crashes_after_a_worker_has_served_do_not_end_a_burst(
-    app: EchoMQ, server: Server, queue: str, tmp_path: Path
+    app: EchoMQ, server: Server, queue: str, tmp_path: Path, crash: str, logged: str
 ) -> None:
     jobs = [app.jobs["work"].enqueue(number) for number in range(2)]
-    with supervising(tmp_path, server, queue, range(2, 8), "burst=True, max_jobs=1, concurrency=1") as process:
+    with supervising(tmp_path, server, queue, range(2, 8), "burst=True, max_jobs=1, concurrency=1", crash) as process:
         assert process.wait() == 0, process.log
     assert [job.state() for job in jobs] == [State.COMPLETED] * 2
-    assert process.log.count("ended with exit code 70") == 6
+    assert process.log.count(logged) == 6
     assert "ran no job" not in process.log
 
 
