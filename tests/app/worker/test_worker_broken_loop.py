@@ -55,6 +55,7 @@ def program(tmp_path: Path, server: Server, queue: str) -> Iterator[Process]:
         process.wait()
     finally:
         process.close()
+        print(process.log)  # shown when the test has failed
 
 
 @pytest.mark.chaos
