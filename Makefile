@@ -30,7 +30,7 @@ help:
 	@echo "make check   only the checks: ruff, mypy, basedpyright, import-linter"
 	@echo "make pins    renew pins.txt, the versions of the tools and libraries that make installs"
 	@echo "make bench   the speed of this tree beside other job queues; bench/README.md has its options"
-	@echo "make chaos MINUTES=10 [ON=server|sentinel|cluster] [FAULTS=collisions] [PRELOAD=1] [SEED=]   random faults, then a count of every job"
+	@echo "make chaos MINUTES=10 [ON=server|sentinel|cluster] [FAULTS=collisions] [REPLICAS=1] [PRELOAD=1] [SEED=]   random faults, then a count of every job"
 	@echo "make faults [ONLY=plain,chain]      fail every writing command of each scenario in turn, on simulated time"
 	@echo "make native  compile the server module into src/echomq/wire/native (CC names the compiler)"
 	@echo "make differential SEQUENCES=10000   random calls on both wires: every reply and key the same"
@@ -87,7 +87,7 @@ bench:
 chaos:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv test
 	@PYTHONPATH=tests build/venv/bin/python -m support.chaos --minutes $(MINUTES) --on $(ON) --faults $(FAULTS) \
-		$(if $(SEED),--seed $(SEED)) $(if $(PRELOAD),--preload)
+		$(if $(SEED),--seed $(SEED)) $(if $(PRELOAD),--preload) $(if $(REPLICAS),--replicas $(REPLICAS))
 
 # ONLY=plain,chain  REPLAY=110:no_reply  SEED=1  WIDE=1: see tests/support/faults/README.md
 faults:

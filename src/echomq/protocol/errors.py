@@ -67,7 +67,7 @@ class Refusal(Enum):
     The server never sends this reply. The client's pipeline for the node creates it and passes it to the cluster
     router.
     """
-    REPLICA = "READONLY"
+    REPLICA = "READONLY|ERR WAIT cannot be used with"
     PRIMARY_DOWN = "MASTERDOWN"
     UNBLOCKED = "UNBLOCKED "
     LOADING = "LOADING "
@@ -202,7 +202,7 @@ class DisconnectedError(WireError):
 
 
 class ReplicationError(DisconnectedError):
-    """The call ran on the primary, but fewer than `replicas` replicas confirmed it, so a failover may undo it.
+    """The call ran on the primary, but too few replicas confirmed it, so a failover may undo it.
 
     `id` is the id of the job, if the call was about one.
     """

@@ -54,7 +54,7 @@ class ConnectorOptionsDict(TypedDict, total=False):
     call_timeout: float
     patience: float | None
     primary_only: bool
-    replicas: int
+    replicas: int | None
     replica_patience: float | None
     name: str
     lease_node: bool
@@ -76,7 +76,8 @@ class ConnectorOptions:
         call_timeout: Seconds of silence after which a connection with an unanswered call is dropped. Default: the
             URL's, else 5.
         primary_only: Refuse a replica from the start, instead of from the first write.
-        replicas: How many replicas must acknowledge a send or a completion before it returns. Default: the URL's.
+        replicas: How many replicas must acknowledge a send or a completion before it returns. Default: the URL's,
+            else all that keep up.
         replica_patience: Seconds to wait for the replicas once they fall behind. Default: `patience`, else `timeout`.
         max_pending: The number of unanswered calls above which the connector refuses new ones.
         name: Shown by CLIENT LIST after `echomq:`. Default: `python-` and the process id.
@@ -97,7 +98,7 @@ class ConnectorOptions:
     connect_timeout: float | None = None
     patience: float | None = None
     primary_only: bool = False
-    replicas: int = 0
+    replicas: int | None = None
     replica_patience: float | None = None
 
     def __post_init__(self) -> None:
@@ -105,7 +106,8 @@ class ConnectorOptions:
             raise InvalidInputError(f"fence must be a non-empty string such as {FENCE!r}, not {self.fence!r}")
         if not isinstance(self.max_pending, int) or isinstance(self.max_pending, bool) or self.max_pending < 1:
             raise InvalidInputError(f"max_pending must be an integer of at least 1, not {self.max_pending!r}")
-        integer("replicas", self.replicas, least=0)
+        if self.replicas is not None:
+            integer("replicas", self.replicas, least=0)
         for what in ("timeout", "call_timeout"):
             check_seconds(what, getattr(self, what))
         if self.connect_timeout is not None:
@@ -123,7 +125,7 @@ class ConnectorOptions:
     def with_url_timeouts(self, source: Source) -> ConnectorOptions:
         """Return these options with the timeouts and `replicas` of the source's URL in place of the defaults."""
         if not isinstance(source, FixedSource):
-            return self
+            return replace(self, replicas=self.replicas or 0)  # the embedded server has none
         target, call_timeout = source.target, self.call_timeout
         if call_timeout == CALL_TIMEOUT_S:
             call_timeout = target.call_timeout or call_timeout
@@ -131,7 +133,7 @@ class ConnectorOptions:
             self,
             connect_timeout=self.connect_timeout or target.connect_timeout,
             call_timeout=call_timeout,
-            replicas=self.replicas or target.replicas,
+            replicas=target.replicas if self.replicas is None else self.replicas,
         )
 
     @property

@@ -174,7 +174,7 @@ class Target:
     """The Sentinel service, if any. Until the Sentinels are queried, `host` and `port` are those of the first one."""
     password_function: PasswordFunction | None = field(default=None, repr=False, hash=False)
     """A function that returns the password, used instead of `password`."""
-    replicas: int = 0
+    replicas: int | None = None
     cluster_role: Literal["", "node", "home"] = ""
     """The server's role in a cluster, or an empty string outside one.
 
@@ -229,7 +229,7 @@ def parse_url(url: str) -> Target:
         user=user,
         password=password,
         wire=wire,
-        replicas=_replicas(options.get("replicas", "0"), shown),
+        replicas=_replicas(options["replicas"], shown) if "replicas" in options else None,
         connect_timeout=_seconds("connect_timeout", options, shown),
         call_timeout=_seconds("call_timeout", options, shown),
     )

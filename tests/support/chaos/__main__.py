@@ -80,19 +80,21 @@ def _settle(servers: Deployment, processes: Sequence[AppProcess], journal: Journ
             each.end(signal.SIGTERM)
 
 
-def _run(
-    servers: Deployment, network: Network, folder: Path, seed: int, seconds: float, faults: str, preload: bool
-) -> dict[str, list[str]]:
+def _run(servers: Deployment, network: Network, folder: Path, given: argparse.Namespace) -> dict[str, list[str]]:
+    seed, seconds, faults = given.seed, given.minutes * 60, given.faults
     journal, over = Journal(folder), threading.Event()
     with EchoMQ(f"{servers.url}?connect_timeout=30&call_timeout=30", queues=["lanes"]) as mq:
         mq.lane("lane0", queue="lanes").limit(1)
     url = servers.url_of_all if isinstance(servers, ClusterServers) else servers.url
-    if len(servers.nodes) > 1:
-        url += "?replicas=1"
+    if given.replicas is not None:
+        url += f"?replicas={given.replicas}"
     environment = {"CHAOS_FOLDER": str(folder), "CHAOS_URL": url, "CHAOS_SEED": str(seed), "CHAOS_FAULTS": faults}
-    environment["CHAOS_PRELOAD"] = "1" if preload else ""
+    environment["CHAOS_PRELOAD"] = "1" if given.preload else ""
     processes = [AppProcess(name, folder, environment, servers.process_group) for name in (*WORKERS, *PRODUCERS)]
-    nemeses = [ServerNemesis(seed, journal, over, servers, network), ProcessNemesis(seed, journal, over, processes)]
+    nemeses = [
+        ServerNemesis(seed, journal, over, servers, network, may_leave_out=given.replicas is None),
+        ProcessNemesis(seed, journal, over, processes),
+    ]
     ids_collide = faults == "collisions"
     _inject([] if ids_collide else nemeses, journal, over, seconds)
     journal.write("healed")
@@ -118,21 +120,24 @@ def main() -> int:
     parser.add_argument("--on", choices=("server", "sentinel", "cluster"), default="server")
     parser.add_argument("--faults", choices=("outages", "collisions"), default="outages")
     parser.add_argument("--preload", action="store_true", help="two of the workers fork their job processes")
+    parser.add_argument("--replicas", type=int, help="the URL's `replicas`; by default it has none")
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
     parser.add_argument("--into", type=Path, default=Path("build/chaos"), help="where the run's folder is made")
     given = parser.parse_args()
     if not given.minutes > 0:
         parser.error(f"MINUTES={given.minutes:g} leaves no time for faults: give more than 0")
+    if given.replicas and (given.on == "server" or given.replicas > 1):
+        parser.error("REPLICAS=1 needs ON=sentinel or ON=cluster, where each primary has one replica")
     given.into.mkdir(parents=True, exist_ok=True)
     folder = Path(tempfile.mkdtemp(prefix=f"{given.on}-{given.seed}-", dir=given.into)).resolve()
-    preload = " PRELOAD=1" if given.preload else ""
-    print(f"make chaos MINUTES={given.minutes:g} ON={given.on} FAULTS={given.faults} SEED={given.seed}{preload}")
+    more = " PRELOAD=1" * given.preload + f" REPLICAS={given.replicas}" * (given.replicas is not None)
+    print(f"make chaos MINUTES={given.minutes:g} ON={given.on} FAULTS={given.faults} SEED={given.seed}{more}")
     print(f"records: {folder}", flush=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     network = Network()
     with _servers(given.on, network) as servers:
         try:
-            faults = _run(servers, network, folder, given.seed, given.minutes * 60, given.faults, given.preload)
+            faults = _run(servers, network, folder, given)
         finally:
             for node in (*servers.nodes, *getattr(servers, "sentinels", ())):
                 node.kill9()

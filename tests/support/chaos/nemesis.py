@@ -110,9 +110,18 @@ class ProcessNemesis(Nemesis):
 
 class ServerNemesis(Nemesis):
     def __init__(
-        self, seed: int, journal: Journal, over: threading.Event, servers: Deployment, network: Network
+        self,
+        seed: int,
+        journal: Journal,
+        over: threading.Event,
+        servers: Deployment,
+        network: Network,
+        *,
+        may_leave_out: bool,
     ) -> None:
         super().__init__(seed, journal, over)
+        # By default, a replica that is behind for two seconds is left out, and nothing is promised about promoting it.
+        self._lags_s = (0.2, 0.7, 1.5) if may_leave_out and len(servers.nodes) > 1 else (0.2, 1.5, 6)
         self._servers, self._routes = servers, network.routes
         self.faults = [self.kill_primary, self.freeze_primary, self.flush_scripts]
         self.faults += [self.cut_off, self.lose_replies, self.delay]
@@ -152,7 +161,7 @@ class ServerNemesis(Nemesis):
         """Kill a primary that has writes which its replica lacks."""
         victim = self._primary()
         self._routes[victim.port].held = ("replication",)
-        self._lasts(victim, 0.2, 1.5, 6)
+        self._lasts(victim, *self._lags_s)
         self._kill(victim)
 
     def kill_replica(self) -> None:

@@ -38,7 +38,7 @@ from echomq.protocol.verbs import jobs
 from echomq.protocol.verbs.admission import Admitted, accepted, admit_many, fresh_ids, name_id, sharer_in
 from echomq.wire.calls import run_plan, run_plan_blocking
 from echomq.wire.gevent_patches import connections_need_their_thread
-from echomq.wire.replication import REMEMBER_IDS_MS
+from echomq.wire.replicated_calls import REMEMBER_IDS_MS
 
 T = TypeVar("T")
 

@@ -19,6 +19,7 @@ from echomq.protocol.keys import key_in
 from echomq.protocol.replies import text_of
 from echomq.wire import AsyncConnector, Connector
 from echomq.wire.call_kinds import ADVISORY_READ
+from echomq.wire.replica_reports import attached_replicas
 from echomq.wire.server_choice import primary_finder
 from echomq.wire.server_warnings import parse_info
 
@@ -38,10 +39,9 @@ def no_replica_warning(primary: str) -> str:
 
 
 def _is_alone(reply: Reply) -> bool:
-    # `connected_slaves` also counts a replica that tries in vain to synchronise.
     info = parse_info(reply)
     is_primary = info.get("role") == "master" and "connected_slaves" in info
-    return is_primary and not any("state=online" in value for value in info.values())
+    return is_primary and not attached_replicas(info).online
 
 
 _IS_ALONE: Final = Call(ADVISORY_READ, (), ("replication",), _is_alone, command="INFO")

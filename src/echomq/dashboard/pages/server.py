@@ -15,6 +15,7 @@ from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import primaries_by_address
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
+from echomq.wire.replica_reports import attached_replicas
 from echomq.wire.server_warnings import (
     APPENDONLY_CAUTION,
     INSTEAD_OF_APPENDONLY,
@@ -111,6 +112,7 @@ def _facts(visit: Visit, info: dict[str, str]) -> Iterator[tuple[str, object, st
         info.get("aof_enabled", "")
     )
     yield "Persistence", kept, "The append-only file restores jobs after a crash"
-    yield "Replicas", info.get("connected_slaves"), "A replica can take over if this server is lost"
+    replicas = str(attached_replicas(info).online) if "connected_slaves" in info else None
+    yield "Replicas", replicas, "A replica can take over if this server is lost"
     yield "Connections", info.get("connected_clients"), "From all programs that use this server"
     yield "Commands per second", info.get("instantaneous_ops_per_sec"), "Includes commands run by scripts"

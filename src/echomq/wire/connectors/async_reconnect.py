@@ -203,6 +203,10 @@ class Reconnector:
             entry.timeout is None and entry.waiter is not None for entry in self.connection.pipeline.sent
         )
 
+    @property
+    def waits_for_replicas(self) -> bool:
+        return self.connection is not None and self.connection.pipeline.waits_for_replicas
+
     # Methods that enforce the calls' deadlines
 
     def _set_timer(self, deadline: float) -> None:

@@ -213,6 +213,10 @@ class AsyncRouter:
         home = self._nodes.get(self._slots.home)
         return home is not None and home.is_blocked
 
+    @property
+    def waits_for_replicas(self) -> bool:
+        return any(reconnector.waits_for_replicas for reconnector in self._nodes.values())
+
     def flush(self) -> None:
         for reconnector in tuple(self._nodes.values()):
             reconnector.flush()

@@ -1,0 +1,78 @@
+"""Reads what a primary, a Sentinel and a cluster's node say about replicas. Times are monotonic seconds."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from math import inf
+from typing import Final
+
+from echomq.protocol.fast_values import Record
+from echomq.wire.resp import Answer
+
+_REPLICA: Final = re.compile(r"state=(\w+),offset=(\d+),lag=(\d+)")
+_TOGETHER_S: Final = 5.0
+"""The silences of Sentinels that one split has cut off differ by less than this."""
+
+
+class AttachedReplicas(Record, frozen=True):
+    """The replicas that are connected to a primary. A lag is a silence in whole seconds, normally 0 or 1."""
+
+    lags: tuple[int, ...] = ()
+    """The lag of each replica that is online and has acknowledged data."""
+    new_lags: tuple[int, ...] = ()
+    """The lag of each other one that is online. It has only just connected, or still loads its first data."""
+    syncing: int = 0
+    """How many are not online, because they wait for their first data or receive it. So does a backup with `--rdb`."""
+
+    @property
+    def online(self) -> int:
+        """How many replicas `WAIT` can count."""
+        return len(self.lags) + len(self.new_lags)
+
+
+class Witnesses(Record, frozen=True):
+    """What the Sentinels or the cluster know about a primary. The defaults mean that they have said nothing."""
+
+    majority_at: float = -inf
+    """When the primary was last in touch with so many Sentinels or primaries that the others could not replace it."""
+    replicas_at: tuple[float, ...] = ()
+    """When each replica that they know of last answered, whether it is connected to the primary or not."""
+
+
+NO_WITNESSES: Final = Witnesses(majority_at=inf)
+"""Stands for the witnesses where there are none, as behind a single address. A split is then never suspected."""
+
+
+def attached_replicas(info: Mapping[str, str]) -> AttachedReplicas:
+    """Return the replicas that `INFO replication` lists."""
+    found = [match.groups() for value in info.values() if (match := _REPLICA.search(value))]
+    online = [(offset != "0", int(lag)) for state, offset, lag in found if state == "online"]
+    lags = tuple(lag for has_data, lag in online if has_data)
+    return AttachedReplicas(lags, tuple(lag for has_data, lag in online if not has_data), len(found) - len(online))
+
+
+def sentinels_silence_s(silences_s: Sequence[float], quorum: int) -> float:
+    """Return how long ago a Sentinel had heard from enough others to rule out a failover, given each one's silence."""
+    ordered = sorted([0.0, *silences_s])
+    # A failover needs a majority, so half of the Sentinels rule it out. But Sentinels that were replaced stay listed
+    # for ever, so fewer than half may be alive. A quorum will do then.
+    enough = min((len(ordered) + 1) // 2, max(quorum, 2))
+    # Sentinels are replaced a few at a time. If a majority has fallen silent together, it has been cut off instead.
+    majorities = zip(ordered, ordered[len(ordered) // 2 :], strict=False)
+    return max([ordered[enough - 1], *(least for least, most in majorities if most - least < _TOGETHER_S)])
+
+
+def cluster_witnesses(asked_at: float, clock: Answer, nodes: Answer) -> Witnesses:
+    """Return the witnesses of a primary from its replies to `TIME` and `CLUSTER NODES`."""
+    match clock, nodes:
+        case [bytes(seconds), bytes(micros)], bytes(text):
+            offset_s = asked_at - int(seconds) - int(micros) / 1e6
+        case _:  # the user may not run these commands
+            return NO_WITNESSES
+    # The columns are id, address, flags, primary, unanswered ping, last pong, epoch, link, and then the slots.
+    rows = [line.split() for line in text.splitlines()]
+    own_id = next(row[0] for row in rows if b"myself" in row[2])
+    voters_at = sorted(asked_at if row[0] == own_id else offset_s + int(row[5]) / 1_000 for row in rows if row[8:])
+    replicas_at = (offset_s + int(row[4]) / 1_000 if int(row[4]) else asked_at for row in rows if row[3] == own_id)
+    return Witnesses(voters_at[len(voters_at) // 2] if voters_at else -inf, tuple(replicas_at))
