@@ -7,9 +7,8 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from echomq.protocol.call import Call
-from echomq.protocol.replies import Claims, claims_of
+from echomq.protocol.replies import Claims, has_claimed
 from echomq.wire.call_kinds import WRITE_CHECK
-from echomq.wire.pipeline import outcome
 from echomq.wire.resp import Answer, ErrorReply
 
 T = TypeVar("T")
@@ -107,5 +106,4 @@ def must_wait(call: Call[object], answer: Answer) -> bool:
     """Return whether this reply to the call is held back for replicas."""
     if script_name(call) not in CLAIMS:
         return (is_replicated(call) or call.verb == WRITE_CHECK) and not isinstance(answer, ErrorReply)
-    claims = outcome(replace(call, decode=claims_of), answer)
-    return isinstance(claims, Claims) and bool(claims.jobs)
+    return has_claimed(answer)
