@@ -101,8 +101,9 @@ class InSync:
 
     def idle_until(self) -> float:
         """Return until when writes need no check at all."""
-        trial_at = self._trial_at if self._candidates else inf
-        return max(self._refused_until, -inf if self.wanted else min(self._read_at + _READ_EVERY_S, trial_at))
+        if self.wanted:
+            return self._refused_until
+        return max(self._refused_until, min(self._read_at + _READ_EVERY_S, self._trial_at if self._candidates else inf))
 
     def next_check(self, now: float) -> Check:
         """Return the check for the writes that are being sent."""
@@ -128,7 +129,8 @@ class InSync:
         if check.is_fresh_start:
             self._start_afresh(now, responsive, attached, witnesses)
         if witnesses.majority_at >= self._suspicion.since:
-            self._suspicion, self._trusted_at = _TRUST, now
+            self._trusted_at = now
+            self._end_suspicion()
         self._read_at, self._responsive, self._candidates = now, responsive, candidates
 
     def _start_afresh(self, now: float, responsive: int, attached: AttachedReplicas, witnesses: Witnesses) -> None:
@@ -149,8 +151,8 @@ class InSync:
         began = max(check.began, now - check.seconds)  # any time beyond that was not spent on the replicas
         # A replica may take as long for the writes as the primary did.
         is_prompt = now - written_at <= _BEHIND_S + written_at - check.began
-        if confirmed >= self._suspicion.replicas:
-            self._suspicion = _TRUST
+        if confirmed >= self._suspicion.replicas > 0:
+            self._end_suspicion()
         if check.counted == self.count:  # otherwise the reply is about another set of replicas
             if check.is_trial:
                 self._end_trial(now, has_passed=is_prompt and confirmed > self.count)
@@ -158,9 +160,8 @@ class InSync:
                 self._on_silence(confirmed, began, now)
             elif check.replicas == self.count:
                 self._on_confirmation(began, now, is_prompt=is_prompt)
-        if not self.may_be_split:
-            self._suspected.end()
-        self.suspected_s = self._suspected.extend(began, now) if self.may_be_split else 0.0
+        if self.may_be_split:
+            self.suspected_s = self._suspected.extend(began, now)
 
     def record_refusal(self, now: float) -> None:
         """Stop waiting for a while, because the server forbids or lacks a command that a check needs."""
@@ -192,6 +193,10 @@ class InSync:
         self.count, self._left_out_at = count, now
         self._silent.end()
         self._behind.end()
+
+    def _end_suspicion(self) -> None:
+        self._suspicion, self.suspected_s = _TRUST, 0.0
+        self._suspected.end()
 
     def _suspect(self, since: float, replicas: int) -> None:
         self._suspicion = _Suspicion(max(since, self._suspicion.since), max(replicas, self._suspicion.replicas))

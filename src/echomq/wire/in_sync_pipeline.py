@@ -24,6 +24,8 @@ from echomq.wire.server_choice import primary_finder
 from echomq.wire.server_warnings import parse_info
 from echomq.wire.url import Target
 
+_DEMOTED: Final = ErrorReply("READONLY it has become a replica")
+
 _by_address: Final[dict[tuple[str, str | None], InSync]] = {}
 """The rule's state for each primary and user. Another user may have other permissions."""
 
@@ -52,8 +54,7 @@ class InSyncPipeline(ReplicatedPipeline[S]):
 
     def _take_and_ask(self, unsent: deque[PendingCall[S]]) -> bytes:
         until = self._rule.idle_until()
-        is_bare = not (self._held or self._questions) and (self.replica or time.monotonic() < until)
-        if is_bare:
+        if (time.monotonic() < until or self.replica) and not (self._held or self._questions):
             self.bare_until, self._overdue = until, None
             return self.take(unsent, bare=True)
         self.bare_until = NEVER
@@ -73,25 +74,30 @@ class InSyncPipeline(ReplicatedPipeline[S]):
         return data
 
     def _on_answers(self, answers: list[Answer]) -> list[PendingCall[S]]:
-        check, rule, now = self._check, self._rule, time.monotonic()
-        confirmed = answers.pop(0) if check.replicas else 0
-        listing = answers.pop(0) if check.reads else None
-        if any(map(self._cannot_wait, (self._overdue, confirmed, listing))):
-            rule.record_refusal(now)
-            self._overdue, self._failed_writes = None, 0
-            return [*self._held]
-        info = parse_info(listing)
-        if not isinstance(confirmed, int) or isinstance(listing, ErrorReply) or info.get("role") == "slave":
-            if self._held:
-                self._break("it has become a replica" if info else listing or confirmed)
-            return []
+        check, rule = self._check, self._rule
+        confirmed = self._overdue or (answers.pop(0) if check.replicas else 0)
+        if not isinstance(confirmed, int):
+            return self._on_error(confirmed)
         if check.reads:
-            rule.read(check, attached_replicas(info), self._witnesses(answers))
+            listing, *others = answers
+            info = parse_info(listing)
+            if isinstance(listing, ErrorReply) or info.get("role") == "slave":
+                return self._on_error(_DEMOTED if info else listing)
+            rule.read(check, attached_replicas(info), self._witnesses(others))
         if check.replicas:
             if self._failed_writes:
                 return []
-            rule.record_wait(check, confirmed, max(self._written_at, check.began), now)
+            rule.record_wait(check, confirmed, max(self._written_at, check.began), time.monotonic())
         return [*self._held] if confirmed >= rule.wanted else self._on_unconfirmed(confirmed)
+
+    def _on_error(self, answer: Answer) -> list[PendingCall[S]]:
+        if self._cannot_wait(answer):
+            self._rule.record_refusal(time.monotonic())
+            self._overdue, self._failed_writes = None, 0
+            return [*self._held]
+        if self._held:
+            self._break(answer)
+        return []
 
     def _witnesses(self, answers: list[Answer]) -> Witnesses:
         if self._target.service is not None:
@@ -108,7 +114,7 @@ class InSyncPipeline(ReplicatedPipeline[S]):
         return self._wait_s
 
     def _is_out_of_patience(self) -> bool:
-        return self._rule.suspected_s >= self._wait_s and self._check.replicas > 0
+        return self._rule.suspected_s >= self._wait_s
 
     def _why_unconfirmed(self, call: Call[object], answer: Answer) -> str:
         why = too_few(call, answer, max(self._check.replicas, self._rule.wanted))
