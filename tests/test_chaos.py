@@ -177,10 +177,15 @@ def test_crashed_or_hung_process_is_recorded_in_the_journal(tmp_path: Path) -> N
 
 @pytest.mark.chaos
 @pytest.mark.deadline(300)
-@pytest.mark.parametrize("faults", ["outages", pytest.param("collisions", marks=pytest.mark.release)])
-def test_short_chaos_run_starts_every_kind_of_job_and_finds_no_faults(tmp_path: Path, faults: str) -> None:
-    """With this seed, the outages kill the server, and the worker with the shortest lease."""
-    options = ["--minutes", "0.06", "--seed", "526", "--faults", faults, "--into", str(tmp_path)]
+@pytest.mark.parametrize(
+    "more", ["", "--on sentinel --replicas 1", pytest.param("--faults collisions", marks=pytest.mark.release)]
+)
+def test_short_chaos_run_starts_every_kind_of_job_and_finds_no_faults(tmp_path: Path, more: str) -> None:
+    """With this seed, the outages kill the single server, and the worker with the shortest lease.
+
+    Behind Sentinel the run has `replicas=1`, because on a busy machine the default may rightly leave the replica out.
+    """
+    options = ["--minutes", "0.06", "--seed", "526", *more.split(), "--into", str(tmp_path)]
     ran = subprocess.run(
         [sys.executable, "-m", "support.chaos", *options],
         env=os.environ | {"PYTHONPATH": os.pathsep.join([SOURCE, str(Path(__file__).parent)])},

@@ -11,6 +11,7 @@ from echomq import EchoMQ
 from echomq.dashboard.request_response import Request
 from echomq.dashboard.site import Site
 from support.apps import burst
+from support.replica_scenes import start_backup
 from support.servers import Server, wait_until
 
 
@@ -44,3 +45,9 @@ def test_page_shows_the_bytes_of_results_or_says_that_measuring_is_not_allowed(
         mq.job(name="fetch")(lambda: "x" * 200_000).enqueue()
         burst(mq)
         assert re.search(shown, Site(mq).respond(Request("GET", "/server")).body.decode())
+
+
+def test_backup_is_not_shown_as_a_replica(start_sentinels):
+    primary = start_sentinels(sentinels=0).primary
+    with start_backup(primary), EchoMQ(primary.url) as mq:
+        assert re.search(r"Replicas</th><td[^>]*>1<", Site(mq).respond(Request("GET", "/server")).body.decode())

@@ -21,10 +21,12 @@ from echomq.app.worker import periodic_tasks
 from echomq.errors import WireError
 from echomq.integrations.outbox_relay import BATCH_SIZE
 from echomq.outbox import Outbox, metadata
+from echomq.wire import in_sync, in_sync_pipeline, replication
 from support.apps import ahead, burst
 from support.deployments.cluster import ClusterServers
 from support.postgres import Database
 from support.proxy import Proxy
+from support.replica_scenes import frozen, wait_for_offsets
 from support.servers import Server, wait_until
 from support.subprocesses import python
 
@@ -150,6 +152,17 @@ def test_jobs_are_sent_only_after_their_transaction_commits(shop: Shop, queue: s
     burst(shop.mq, concurrency=1)
     assert shop.ran == ["first", "released", "second transaction"]
     assert first.get(0) == "first"
+
+
+def test_row_stays_until_the_replica_has_its_job(sentinels, queue, tmp_path, monkeypatch):
+    monkeypatch.setattr(in_sync, "_LEAVE_OUT_S", 600)
+    monkeypatch.setattr(in_sync_pipeline, "LEAST_PATIENCE_S", 0)
+    monkeypatch.setattr(replication, "_WAIT_S", 0.05)
+    wait_for_offsets(sentinels.primary, 1)
+    with EchoMQ(sentinels.url, default_queue=queue, patience=0) as mq, opened(mq, f"sqlite:///{tmp_path}/db") as shop:
+        with frozen(*sentinels.replicas):
+            (job,) = shop.commit(shop.mail.s("ann"))
+        assert (job.state(), shop.rows()) == (State.PENDING, {job.id})
 
 
 async def test_async_session_sends_only_committed_jobs(mq: EchoMQ, url: str) -> None:

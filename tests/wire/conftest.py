@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from echomq.wire.embedded.start_on_demand import EmbeddedSource
+from echomq.wire.in_sync_pipeline import InSyncPipeline
+from support.chaos.network import Network
 from support.embedded import IDLE, folder
+from support.replica_scenes import Sender, WatchedRule
 
 
 @pytest.fixture
@@ -28,3 +32,31 @@ def source(home: Path) -> Iterator[EmbeddedSource]:
     used = EmbeddedSource(home)
     yield used
     used.release()
+
+
+@pytest.fixture
+def new_sender(queue, monkeypatch):
+    """Makes a `Sender` for a URL, and closes it after the test. Each has a `call_timeout` by which it is recognized."""
+    senders, init = {}, InSyncPipeline.__init__
+
+    def init_with_own_rule(pipeline, target, options):
+        init(pipeline, target, options)
+        if sender := senders.get(options.call_timeout):
+            pipeline._rule = sender.rules.setdefault(target.address, WatchedRule())
+
+    def make(url, **options):
+        call_timeout = 31 + len(senders)
+        senders[call_timeout] = sender = Sender(url, queue, call_timeout, **options)
+        stack.enter_context(sender.mq)
+        return sender
+
+    monkeypatch.setattr(InSyncPipeline, "__init__", init_with_own_rule)
+    with ExitStack() as stack:
+        yield make
+
+
+@pytest.fixture
+def network():
+    """Proxies that can delay and cut the links between servers."""
+    with Network() as running:
+        yield running

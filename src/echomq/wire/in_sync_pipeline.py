@@ -53,8 +53,8 @@ class InSyncPipeline(ReplicatedPipeline[S]):
         return self._rule.wanted > 0 and time.monotonic() >= self._rule.idle_until()
 
     def _take_and_ask(self, unsent: deque[PendingCall[S]]) -> bytes:
-        until = self._rule.idle_until()
-        if (time.monotonic() < until or self.replica) and not (self._held or self._questions):
+        until = float("inf") if self.replica else self._rule.idle_until()  # a replica is only read
+        if time.monotonic() < until and not (self._held or self._questions):
             self.bare_until, self._overdue = until, None
             return self.take(unsent, bare=True)
         self.bare_until = NEVER
@@ -75,9 +75,11 @@ class InSyncPipeline(ReplicatedPipeline[S]):
 
     def _on_answers(self, answers: list[Answer]) -> list[PendingCall[S]]:
         check, rule = self._check, self._rule
-        confirmed = self._overdue or (answers.pop(0) if check.replicas else 0)
+        confirmed = answers.pop(0) if check.replicas else 0
         if not isinstance(confirmed, int):
             return self._on_error(confirmed)
+        if self._overdue is not None:  # the dummy write was refused
+            return self._on_error(self._overdue)
         if check.reads:
             listing, *others = answers
             info = parse_info(listing)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, Self
 
 from support.deployments.nodes import Deployment, Node
@@ -20,7 +22,10 @@ class SentinelNode(Node):
 
 
 class SentinelServers(Deployment):
-    """A primary (first in `nodes`) with `replicas` replicas. `sentinels=0` gives plain replication."""
+    """A primary (first in `nodes`) with `replicas` replicas. `sentinels=0` gives plain replication.
+
+    The `quorum` is a majority by default. Each Sentinel also lists `replaced` others, which never answer.
+    """
 
     name = "main"
     """The primary's name in the Sentinels' configuration."""
@@ -31,12 +36,15 @@ class SentinelServers(Deployment):
         *,
         replicas: int = 1,
         sentinels: int = 3,
+        quorum: int | None = None,
+        replaced: int = 0,
         sentinel_password: str | None = None,
         sentinel_options: Sequence[str] = (),
         **settings: Any,
     ) -> None:
         super().__init__(kind, **settings)
         self._replicas, self._sentinels = replicas, sentinels
+        self._quorum, self._replaced = quorum or sentinels // 2 + 1, replaced
         self._sentinel_password, self._sentinel_options = sentinel_password, sentinel_options
         self.sentinels: list[Node] = []
 
@@ -50,18 +58,20 @@ class SentinelServers(Deployment):
         self.sentinels = [
             SentinelNode(self, options, self._sentinel_password, self.tls) for _ in range(self._sentinels)
         ]
+        gone = [f"{self.reserve_port()} {secrets.token_hex(20)}" for _ in range(self._replaced)]
         for sentinel in self.sentinels:
             # Each Sentinel is configured with the others, which saves the seconds that discovery would take.
             others = [other for other in self.sentinels if other is not sentinel]
             sentinel.configure(
                 f"sentinel myid {sentinel.id}",
                 f"sentinel announce-port {sentinel.port}",
-                f"sentinel monitor {self.name} 127.0.0.1 {primary.port} {self._sentinels // 2 + 1}",
+                f"sentinel monitor {self.name} 127.0.0.1 {primary.port} {self._quorum}",
                 f"sentinel down-after-milliseconds {self.name} {self.down_after_ms}",
                 f"sentinel failover-timeout {self.name} 5000",
                 *([f"sentinel auth-pass {self.name} {self.password}"] if self.password else []),
                 *(f"sentinel known-replica {self.name} 127.0.0.1 {replica.port}" for replica in replicas),
                 *(f"sentinel known-sentinel {self.name} 127.0.0.1 {other.port} {other.id}" for other in others),
+                *(f"sentinel known-sentinel {self.name} 127.0.0.1 {other}" for other in gone),
             )
             sentinel.start()
 
@@ -100,6 +110,16 @@ class SentinelServers(Deployment):
             and primary.info()["role"] == "master"
             and all(replica.follows(primary) for replica in self.replicas)
         )
+
+    def wait_acquainted(self) -> None:
+        """Wait until each Sentinel has had an answer from every other, which can take a second after their start."""
+
+        def has_all_answers(sentinel: Node) -> bool:
+            peers = sentinel.execute("SENTINEL", "SENTINELS", self.name)
+            return all(peer[peer.index(b"last-ping-sent") + 1] == b"0" for peer in peers)
+
+        for sentinel in self.sentinels:
+            self.wait(partial(has_all_answers, sentinel), "the Sentinels have answered")
 
     def fail_over(self, primary: Node | None = None, *, coordinated: bool | None = None, wait: bool = True) -> Node:
         """Promote a replica and return it once all servers are healthy or, without `wait`, once a Sentinel names it.

@@ -38,7 +38,7 @@ class QueueProblem(StrEnum):
     NOT_LOADED = "not_loaded"
     """No live worker can load a job process for a job that is next in line. Exit code 0, or 6 with `--here`."""
     WRITES_REFUSED = "writes_refused"
-    """The server refuses all writes, or lacks a replica that `replicas` asks for. Exit code 1.
+    """The server refuses all writes, or lacks a replica that sends wait for. Exit code 1.
 
     Finding this takes a write, so `mq.inspect` never reports it. The Prometheus exporter does.
     """

@@ -1,4 +1,4 @@
-"""Asks whether a server refuses every write, as with a full disk, or lacks a replica that `replicas` waits for.
+"""Asks whether a server refuses every write, as with a full disk, or lacks a replica that sends wait for.
 
 A server over `maxmemory` still deletes keys, so it doesn't count: see `server_memory`.
 """
