@@ -142,6 +142,21 @@ class TestReplicasThatKeepUp:
             replica.delay_s = 0.002
             world.send()
 
+    def test_replica_that_is_late_for_every_other_send_keeps_up(self):
+        world = running(replica := Replica())
+        for replica.delay_s in (0.2, 0.002) * 30:
+            assert world.send() > replica.delay_s
+            assert world.rule.suspected_s == 0
+
+    def test_replica_that_joins_beside_a_far_one_is_tried_at_once(self):
+        world = running(Replica(0.9))
+        world.send_for(60)
+        while not world.checks[-1].is_trial:
+            world.send_for(0.01)
+        world.replicas.append(Replica(state="new"))
+        world.send_for(1.1)
+        assert world.rule.count == 1
+
     def test_time_in_which_the_process_was_frozen_is_not_held_against_a_replica(self):
         rule = running(Replica()).rule
         check = rule.next_check(1_007.1)
@@ -202,6 +217,37 @@ class TestLeavingOut:
         assert max(took) < 0.11
         assert world.rule.count == others
 
+    def test_replica_that_stays_is_waited_for_all_along_and_gets_its_own_two_seconds(self):
+        world = running(near := Replica(), far := Replica())
+        far.delay_s = 0.3
+        while world.rule.count == 2:
+            world.send()
+        assert world.rule.count == 1
+        near.delay_s = 0.15
+        assert min(world.send_for(1.5)) > 0.15
+
+    def test_replica_that_returns_just_after_it_was_left_out_gets_two_new_seconds(self):
+        world = running(replica := Replica(), witnesses=False)
+        world.kill(replica)
+        world.send()
+        world.replicas = [Replica(1.2)]
+        world.now += 1
+        assert world.send() > 1.2
+
+    def test_replica_that_is_almost_two_seconds_behind_is_left_out_too(self):
+        world = World(Replica(1.8))
+        assert len(stalls(world.send_for(30, every_s=0.5))) == 2
+
+    def test_trial_needs_a_confirmation_however_far_away_the_primary_is(self):
+        world = World(Replica(1.2))
+        world.round_trip_s = 0.2
+        world.send_for(10)
+        assert not stalls(world.send_for(30), over_s=0.31)
+
+    def test_process_remembers_a_slow_replica_through_a_pause(self):
+        world = running(Replica(0.4))
+        assert not stalls(world.send_for(60, every_s=10))
+
     @pytest.mark.parametrize(("slow_s", "back_in_s"), [(2.5, 1), (60, 5.1)])
     def test_slow_replica_counts_again_once_it_keeps_up(self, slow_s, back_in_s):
         world = running(replica := Replica())
@@ -246,6 +292,7 @@ class TestSplits:
         world = running(far := Replica(), *(Replica() for _ in range(near)))
         world.split(far)
         assert set(world.send_for(60)) == {inf}
+        assert world.rule.count == near + 1
         far.state = ""
         assert set(world.send_for(15)) == {inf}
 
@@ -284,15 +331,25 @@ class TestSplits:
     def test_near_replica_does_not_confirm_for_a_slow_one_while_a_split_is_suspected(self):
         world = running(near := Replica(), far := Replica(0.2))
         world.split(far)
-        assert not world.is_waited_for(near) or world.rule.may_be_split
-        assert world.rule.wanted == 2
+        near.delay_s = 0.7
+        assert world.send() == inf
 
     def test_sends_go_on_without_witnesses_while_the_replicas_answer(self):
         world = running(replica := Replica())
         world.split()
         assert world.is_waited_for(replica)
+        assert not world.rule.may_be_split
         world.new_process()
         assert not stalls(world.send_for(30))
+
+    def test_every_check_asks_the_witnesses_while_a_split_is_suspected_and_none_is_a_trial(self):
+        world = running(Replica(), far := Replica(0.2), Replica(0.2))
+        world.split(far)
+        world.send_for(4)
+        world.checks.clear()
+        world.send_for(8)
+        assert {(check.reads, check.needs_witnesses, check.replicas) for check in world.checks} == {(True, True, 3)}
+        assert world.rule.count == 1, "the wait for the others is not held against the near replica"
 
     def test_steady_process_outlasts_the_witnesses_if_the_replica_went_first_but_a_new_one_cannot_know(self):
         world = running(replica := Replica())
