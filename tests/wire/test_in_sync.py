@@ -126,6 +126,13 @@ class TestReplicasThatKeepUp:
             assert not any(check.is_trial for check in world.checks)
             assert all(check.reads for check in world.checks) == (not world.replicas)
 
+    def test_check_always_asks_something(self):
+        """A reply that is held needs an answer, even if another connection has asked a moment ago."""
+        world = running()
+        for _ in range(2):
+            assert world.check(world.now)
+            assert world.checks[-1].reads
+
     def test_replica_that_is_40_ms_behind_is_never_left_out(self):
         assert min(running(Replica(0.04)).send_for(30)) > 0.04
 
@@ -146,7 +153,7 @@ class TestReplicasThatKeepUp:
         world = running(replica := Replica())
         for replica.delay_s in (0.2, 0.002) * 30:
             assert world.send() > replica.delay_s
-            assert world.rule.suspected_s == 0
+            assert (world.rule.count, world.rule.suspected_s) == (1, 0)
 
     def test_replica_that_joins_beside_a_far_one_is_tried_at_once(self):
         world = running(Replica(0.9))
@@ -207,7 +214,7 @@ class TestLeavingOut:
         world.now += 2.5
         assert world.send() >= 2
 
-    @pytest.mark.parametrize("delay_s", [0.06, 0.1, 0.7, 2.5])
+    @pytest.mark.parametrize("delay_s", [0.06, 0.1, 0.52, 0.7, 2.5])
     @pytest.mark.parametrize("others", [0, 1])
     def test_slow_replica_is_left_out_after_two_seconds_and_then_tried_rarely(self, delay_s, others):
         world = World(Replica(delay_s), *(Replica() for _ in range(others)))
@@ -223,8 +230,8 @@ class TestLeavingOut:
         while world.rule.count == 2:
             world.send()
         assert world.rule.count == 1
-        near.delay_s = 0.15
-        assert min(world.send_for(1.5)) > 0.15
+        near.delay_s = 0.3
+        assert min(world.send_for(1.5)) > 0.3
 
     def test_replica_that_returns_just_after_it_was_left_out_gets_two_new_seconds(self):
         world = running(replica := Replica(), witnesses=False)

@@ -75,6 +75,10 @@ def test_replica_of_a_cluster_is_silent_since_its_unanswered_ping():
     assert cluster_witnesses(70, CLOCK, text).replicas_at == pytest.approx((70, 40))
 
 
+def test_cluster_without_slots_has_no_majority():
+    assert cluster_witnesses(70, CLOCK, nodes(MYSELF.removesuffix(" 0-99"))).majority_at == -inf
+
+
 def test_cluster_that_refuses_the_question_has_no_witnesses():
     assert cluster_witnesses(70, CLOCK, ErrorReply("NOPERM")) == NO_WITNESSES
 
