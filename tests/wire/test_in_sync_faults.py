@@ -3,6 +3,7 @@
 import shutil
 import threading
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 
@@ -98,6 +99,13 @@ class TestSendsGoOn:
         servers = start_sentinels(sentinels=2)
         goes_on_without(new_sender(servers.url), killed(servers.nodes[1], servers.sentinels[1]))
 
+    def test_replica_dies_while_the_first_sentinel_is_cut_off(self, network, start_sentinels, new_sender, monkeypatch):
+        monkeypatch.setattr("echomq.wire.sentinels._LISTEN_S", 600)
+        servers = start_sentinels(proxy=network.proxy)
+        (send := new_sender(servers.url)).send_until_it_counts(1)
+        split(network, servers, servers.sentinels[:1], has_senders=False)
+        goes_on_without(send, killed(servers.nodes[1]))
+
     def test_most_sentinels_die_after_the_replica_and_only_new_processes_fail(
         self, start_sentinels, new_sender, monkeypatch
     ):
@@ -181,15 +189,20 @@ def peers_silence_ms(sentinel):
     return [int(peer[peer.index(b"last-ok-ping-reply") + 1]) for peer in peers]
 
 
-def split(network, servers, near):
-    """Cut every link between the `near` servers and Sentinels, where the senders are too, and all others."""
-    names = [b"echomq:"]
+def split(network, servers, near, *, has_senders=True):
+    """Cut the links between the `near` servers and Sentinels and all others. Senders are near, or else reach both."""
+    names = []
     for node in near:
         port = b"%d\r\n" % node.port
         names += [f"sentinel-{node.id[:8]}".encode(), b"listening-port\r\n$%d\r\n%b" % (len(port) - 2, port)]
+
+    def is_cut(is_near, first):
+        if b"echomq:" in first:
+            return has_senders and not is_near
+        return any(name in first for name in names) != is_near
+
     for node in (*servers.nodes, *servers.sentinels):
-        is_near = node in near
-        network.routes[node.port].is_cut = lambda first, is_near=is_near: any(n in first for n in names) != is_near
+        network.routes[node.port].is_cut = partial(is_cut, node in near)
 
 
 class TestNoJobIsLost:

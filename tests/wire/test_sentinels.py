@@ -8,6 +8,9 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from math import inf
+from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 
@@ -15,6 +18,10 @@ from echomq import EchoMQ, Job
 from echomq.protocol.errors import ConnectError, DisconnectedError
 from echomq.wire import aconnect, connect
 from echomq.wire.outage import is_outage
+from echomq.wire.replica_reports import Witnesses
+from echomq.wire.sentinels import PrimaryFinder, SentinelConnection
+from echomq.wire.server_choice import primary_finder
+from echomq.wire.url import parse_url
 from support.apps import burst
 from support.consumer_scene import until
 from support.deployments.sentinel import SentinelServers
@@ -224,3 +231,52 @@ async def test_first_enqueue_waits_for_a_killed_primary_to_restart(
             await while_it_is_dead(
                 asyncio.ensure_future(send.aenqueue() if awaited else asyncio.to_thread(send.enqueue))
             )
+
+
+def instance(pong_ms, ping_ms=0, **fields):
+    fields |= {"last_ok_ping_reply": pong_ms, "last_ping_sent": ping_ms}
+    return {name.replace("_", "-").encode(): str(value).encode() for name, value in fields.items()}
+
+
+def report_of(primary=None, peers=(), replicas=(), named_port=1):
+    """Return how long ago a Sentinel with these replies had heard from the majority, and from each replica."""
+    state = instance(100, ip="a", port=1, flags="master", quorum=2) | (primary or {})
+    connection = SentinelConnection.__new__(SentinelConnection)
+    connection._ask = lambda *_: [state, [b"a", b"%d" % named_port], list(peers), list(replicas)]
+    asked_at = 1_000
+    with patch("echomq.wire.sentinels.time", SimpleNamespace(monotonic=lambda: asked_at)):
+        witnesses = connection.report("main").witnesses
+    return round(asked_at - witnesses.majority_at, 3), [round(asked_at - at, 3) for at in witnesses.replicas_at]
+
+
+@pytest.mark.parametrize(
+    ("primary", "peer", "expected_s"),
+    [
+        pytest.param({}, instance(300, last_hello_message=200), 0.3, id="the peer's pong"),
+        pytest.param({}, instance(1_300, 300, last_hello_message=200), 1.3, id="a ping is under way"),
+        pytest.param({}, instance(0, last_hello_message=9_000), 9, id="a split has ended, but no hello has come"),
+        pytest.param({}, instance(301, 300, last_hello_message=300), 60, id="the peer has never answered"),
+        pytest.param(instance(7_000, 6_000), instance(300), 7, id="the primary is silent"),
+        pytest.param({b"flags": b"master,failover_in_progress"}, instance(300), inf, id="a failover has begun"),
+    ],
+)
+def test_majority_needs_the_primary_and_a_peer_to_be_heard(primary, peer, expected_s):
+    assert report_of(primary, [peer, instance(60_000, 59_000)])[0] == expected_s
+
+
+def test_promoted_replica_is_not_its_own_replica_and_a_former_primary_is_not_yet_one():
+    replicas = [instance(400, ip="a", port=port, master_host=host) for port, host in ((2, "a"), (3, "a"), (4, "?"))]
+    assert report_of(instance(9_000, 8_000), replicas=replicas, named_port=2) == (0, [0.4, inf])
+
+
+def test_only_the_primary_that_the_sentinels_name_is_with_their_majority(sentinels):
+    target = parse_url(sentinels.url + PATIENT)
+    finder, (primary, replica) = (
+        primary_finder(target.service),
+        (target.at("127.0.0.1", n.port) for n in sentinels.nodes),
+    )
+    assert PrimaryFinder(target.service).witnesses_of(primary) == Witnesses()
+    with connect(sentinels.url + PATIENT):
+        wait_until(lambda: finder.witnesses_of(primary).majority_at > -inf)
+        assert finder.witnesses_of(replica).majority_at == -inf
+        assert len(finder.witnesses_of(replica).replicas_at) == 1
