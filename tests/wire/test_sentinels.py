@@ -264,6 +264,11 @@ def test_majority_needs_the_primary_and_a_peer_to_be_heard(primary, peer, expect
     assert report_of(primary, [peer, instance(60_000, 59_000)])[0] == expected_s
 
 
+def test_quorum_of_the_sentinels_must_be_heard():
+    peers = [instance(pong_ms) for pong_ms in (300, 20_000, 40_000, 60_000)]
+    assert [report_of({b"quorum": quorum}, peers)[0] for quorum in (b"2", b"3")] == [0.3, 20]
+
+
 def test_promoted_replica_is_not_its_own_replica_and_a_former_primary_is_not_yet_one():
     replicas = [instance(400, ip="a", port=port, master_host=host) for port, host in ((2, "a"), (3, "a"), (4, "?"))]
     assert report_of(instance(9_000, 8_000), replicas=replicas, named_port=2) == (0, [0.4, inf])
