@@ -218,6 +218,15 @@ def test_full_server_accepts_an_unchanged_schedule(three, queue, query):
             three.primary.execute("CONFIG", "SET", "maxmemory", 0)
 
 
+def test_starting_worker_does_not_wait_for_replicas_to_confirm_an_unchanged_schedule(three, queue, strict):
+    with EchoMQ(three.url + PATIENT, patience=30, default_queue=queue) as mq:
+        schedule = mq.job(name="send")(lambda: None).every(hours=1, name="hourly")
+        mq.run(schedule.plan((), {}, "shop"))
+        waits = calls_of("wait", three.primary)
+        assert mq.run(schedule.plan((), {}, "shop")).verdict is Registration.UNCHANGED
+        assert calls_of("wait", three.primary) == waits
+
+
 @pytest.mark.parametrize("command", ["wait", "info", "eval"])
 def test_nothing_waits_if_a_command_is_forbidden_and_it_is_not_tried_again(three, new_sender, command, strict):
     three.primary.execute("ACL", "SETUSER", command, "on", "nopass", "~*", "&*", "+@all", f"-{command}")
