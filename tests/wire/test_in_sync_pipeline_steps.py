@@ -1,6 +1,7 @@
 """The default pipeline, reply by reply, in the orders of events that real servers produce only by chance."""
 
 from collections import deque
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -27,8 +28,9 @@ def clock(monkeypatch):
 
 
 class Connection:
-    def __init__(self):
-        self.pipeline, self.unsent = InSyncPipeline(parse_url("valkey://a"), ConnectorOptions()), deque()
+    def __init__(self, cluster_role="", **options):
+        target = replace(parse_url("valkey://a"), cluster_role=cluster_role)
+        self.pipeline, self.unsent = InSyncPipeline(target, ConnectorOptions(**options)), deque()
         self.pipeline.listed.is_left_to_router = True
 
     def send(self, *calls):
@@ -49,8 +51,8 @@ def enqueue():
     return jobs.enqueue("q", mint(), b"")
 
 
-def with_one_replica():
-    connection = Connection()
+def with_one_replica(**options):
+    connection = Connection(**options)
     assert connection.send(enqueue()) == ["enqueue", "info"]
     assert connection.receive(1, ONE_REPLICA) == []
     assert connection.send() == ["eval", "wait"]
@@ -81,6 +83,7 @@ def test_held_reply_is_released_when_another_connection_has_ended_the_waiting():
     assert first.receive(1, 1, 0) == []
     second.send(enqueue())
     assert second.receive(1, 1, b"ERR this plan has no WAIT", ONE_REPLICA) == ["enqueue"]
+    assert not first.pipeline.waits_for_replicas
     assert first.send() == ["wait", "info"]
     assert first.receive(b"ERR this plan has no WAIT", ONE_REPLICA) == ["enqueue"]
 
@@ -129,3 +132,50 @@ def test_distance_to_the_primary_is_not_held_against_its_replica(clock, to_prima
         clock.now += to_replica_s
         assert connection.receive(1, *[ONE_REPLICA] * reads) == ["enqueue"]
     assert (clock.now > 103) == is_kept
+
+
+def test_read_and_claim_ask_nothing_that_they_do_not_need():
+    assert Connection().send(raw("PING")) == ["ping"]
+    assert Connection().send(jobs.claim_many("q", 1)) == ["claim", "info"]
+    assert with_one_replica().send(jobs.claim_many("q", 1)) == ["claim"]
+
+
+def test_refused_write_keeps_its_connection_whatever_the_questions_get():
+    connection = Connection()
+    connection.send(enqueue())
+    assert connection.receive(b"LOADING the data", b"LOADING the data") == ["enqueue"]
+    assert not connection.pipeline.broken
+
+
+def test_cluster_is_asked_for_its_nodes_only_at_the_start(clock):
+    connection = Connection("node")
+    assert connection.send(enqueue()) == ["enqueue", "info", "time", "cluster"]
+    assert connection.receive(1, NO_REPLICA, b"NOPERM", b"NOPERM") == ["enqueue"]
+    clock.now += 1
+    assert connection.send(enqueue()) == ["enqueue", "info"]
+
+
+def test_send_outlasts_a_replica_s_leaving_even_without_patience(clock):
+    connection = with_one_replica(patience=0)
+    connection.send(enqueue())
+    assert connection.pipeline.sent[-1].call.args == (1, 500)
+    connection.receive(1, 1)
+    clock.now += 0.5
+    done = connection.receive(0)
+    while not done:
+        assert connection.send() == ["wait", "info"]
+        clock.now += 0.5
+        done = connection.receive(0, NO_REPLICA)
+    assert (done, clock.now, connection.pipeline.refused) == (["enqueue"], 102, [])
+
+
+def test_call_with_a_short_timeout_of_its_own_fails_without_a_word_of_splits(clock):
+    connection, call = with_one_replica(), enqueue()
+    connection.unsent.append(PendingCall(call, AwaitedReply(), pack(call), timeout=0.9))
+    for replies in ((1, 1, 0), (0, NO_REPLICA)):
+        connection.send()
+        clock.now += 0.5
+        connection.receive(*replies)
+    connection.send()
+    ((_, error),) = connection.pipeline.refused
+    assert str(error).endswith("only 0 of 1 replica confirmed it, so a failover may lose it")

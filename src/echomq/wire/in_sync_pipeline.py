@@ -119,7 +119,7 @@ class InSyncPipeline(ReplicatedPipeline[S]):
         return self._rule.suspected_s >= self._wait_s
 
     def _why_unconfirmed(self, call: Call[object], answer: Answer) -> str:
-        why = too_few(call, answer, max(self._check.replicas, self._rule.wanted))
+        why = too_few(call, answer, self._rule.wanted)
         if not self._rule.may_be_split:
             return why
         witnesses = "of the cluster's primaries" if self._target.cluster_role else "Sentinels"
