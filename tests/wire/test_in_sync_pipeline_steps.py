@@ -153,6 +153,7 @@ def test_cluster_is_asked_for_its_nodes_only_at_the_start(clock):
     assert connection.receive(1, NO_REPLICA, b"NOPERM", b"NOPERM") == ["enqueue"]
     clock.now += 1
     assert connection.send(enqueue()) == ["enqueue", "info"]
+    assert connection.receive(1, NO_REPLICA) == ["enqueue"]
 
 
 def test_send_outlasts_a_replica_s_leaving_even_without_patience(clock):
