@@ -28,10 +28,15 @@ def three():
         yield running
 
 
+@pytest.fixture(autouse=True)
+def never_leaving_out(monkeypatch):
+    """However busy the machine, no replica is left out. `test_in_sync_faults.py` is about that."""
+    monkeypatch.setattr(in_sync, "_LEAVE_OUT_S", 600)
+
+
 @pytest.fixture
 def strict(monkeypatch):
-    """No replica is ever left out, and a call that it doesn't confirm fails at once with `patience=0`."""
-    monkeypatch.setattr(in_sync, "_LEAVE_OUT_S", 600)
+    """A call that a replica doesn't confirm fails at once with `patience=0`."""
     monkeypatch.setattr(in_sync_pipeline, "LEAST_PATIENCE_S", 0)
     monkeypatch.setattr(replication, "_WAIT_S", 0.05)
 
