@@ -147,13 +147,24 @@ def test_refused_write_keeps_its_connection_whatever_the_questions_get():
     assert not connection.pipeline.broken
 
 
-def test_cluster_is_asked_for_its_nodes_only_at_the_start(clock):
+def test_cluster_is_asked_for_its_nodes_only_at_the_start_and_after_a_pause(clock):
     connection = Connection("node")
     assert connection.send(enqueue()) == ["enqueue", "info", "time", "cluster"]
-    assert connection.receive(1, NO_REPLICA, b"NOPERM", b"NOPERM") == ["enqueue"]
+    assert connection.receive(1, NO_REPLICA, b"BUSY now", b"BUSY now") == ["enqueue"]
     clock.now += 1
     assert connection.send(enqueue()) == ["enqueue", "info"]
     assert connection.receive(1, NO_REPLICA) == ["enqueue"]
+    clock.now += 6
+    assert connection.send(enqueue()) == ["enqueue", "info", "time", "cluster"]
+
+
+def test_cluster_that_refuses_to_list_its_nodes_is_not_asked_again_and_suspects_no_split(clock):
+    connection, silent = Connection("node"), ONE_REPLICA.replace("lag=0", "lag=9")
+    assert connection.send(enqueue()) == ["enqueue", "info", "time", "cluster"]
+    assert connection.receive(1, silent, 1, b"NOPERM") == ["enqueue"]
+    clock.now += 60
+    assert connection.send(enqueue()) == ["enqueue", "info"]
+    assert connection.receive(1, silent) == ["enqueue"]
 
 
 def test_send_outlasts_a_replica_s_leaving_even_without_patience(clock):

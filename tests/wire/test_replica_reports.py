@@ -6,8 +6,8 @@ from math import inf
 import pytest
 
 from echomq.wire.replica_reports import (
-    NO_WITNESSES,
     AttachedReplicas,
+    Witnesses,
     attached_replicas,
     cluster_witnesses,
     sentinels_silence_s,
@@ -79,8 +79,8 @@ def test_cluster_without_slots_has_no_majority():
     assert cluster_witnesses(70, CLOCK, nodes(MYSELF.removesuffix(" 0-99"))).majority_at == -inf
 
 
-def test_cluster_that_refuses_the_question_has_no_witnesses():
-    assert cluster_witnesses(70, CLOCK, ErrorReply("NOPERM")) == NO_WITNESSES
+def test_error_in_place_of_the_nodes_rules_out_no_split():
+    assert cluster_witnesses(70, CLOCK, ErrorReply("BUSY")) == Witnesses()
 
 
 def test_real_node_reports_its_replica_and_its_majority(cluster):

@@ -285,3 +285,16 @@ def test_only_the_primary_that_the_sentinels_name_is_with_their_majority(sentine
         wait_until(lambda: finder.witnesses_of(primary).majority_at > -inf)
         assert finder.witnesses_of(replica).majority_at == -inf
         assert len(finder.witnesses_of(replica).replicas_at) == 1
+
+
+def test_listener_outlasts_a_foreign_error(guarded, monkeypatch):
+    errors, subscribe = [ValueError("from a patched socket")], SentinelConnection.subscribe
+
+    def subscribe_at_the_second_try(connection):
+        if errors:
+            raise errors.pop()
+        subscribe(connection)
+
+    monkeypatch.setattr(SentinelConnection, "subscribe", subscribe_at_the_second_try)
+    with connect(guarded.url + LOGIN):
+        wait_until(lambda: not errors and listeners(guarded))

@@ -28,6 +28,8 @@ _DEMOTED: Final = ErrorReply("READONLY it has become a replica")
 
 _by_address: Final[dict[tuple[str, str | None], InSync]] = {}
 """The rule's state for each primary and user. Another user may have other permissions."""
+_may_not_list_nodes: Final[set[tuple[str, str | None]]] = set()
+"""The primaries and users for which `CLUSTER NODES` was refused. Asking again would only fill the server's ACL log."""
 
 
 def pipeline_for(target: Target, options: ConnectorOptions) -> Pipeline[S]:
@@ -52,6 +54,10 @@ class InSyncPipeline(ReplicatedPipeline[S]):
     def waits_for_replicas(self) -> bool:
         return self._rule.wanted > 0 and time.monotonic() >= self._rule.idle_until()
 
+    @property
+    def _may_ask_cluster(self) -> bool:
+        return bool(self._target.cluster_role) and (self._address, self._target.user) not in _may_not_list_nodes
+
     def _take_and_ask(self, unsent: deque[PendingCall[S]]) -> bytes:
         until = float("inf") if self.replica else self._rule.idle_until()  # a replica is only read
         if time.monotonic() < until and not (self._held or self._questions):
@@ -69,7 +75,7 @@ class InSyncPipeline(ReplicatedPipeline[S]):
         data = self._ask_to_wait(behind, check.replicas, min(seconds, check.seconds)) if check.replicas else b""
         if check.reads:
             data += self._ask_for(behind, "INFO", "replication")
-        if check.needs_witnesses and self._target.cluster_role:
+        if check.needs_witnesses and self._may_ask_cluster:
             data += self._ask_for(behind, "TIME") + self._ask_for(behind, "CLUSTER", "NODES")
         return data
 
@@ -104,7 +110,9 @@ class InSyncPipeline(ReplicatedPipeline[S]):
     def _witnesses(self, answers: list[Answer]) -> Witnesses:
         if self._target.service is not None:
             return primary_finder(self._target.service).witnesses_of(self._target)
-        if self._target.cluster_role:
+        if any(map(self._cannot_wait, answers)):
+            _may_not_list_nodes.add((self._address, self._target.user))
+        if self._may_ask_cluster:
             return cluster_witnesses(self._check.began, *answers) if answers else Witnesses()
         return NO_WITNESSES
 

@@ -68,8 +68,8 @@ def cluster_witnesses(asked_at: float, clock: Answer, nodes: Answer) -> Witnesse
     match clock, nodes:
         case [bytes(seconds), bytes(micros)], bytes(text):
             offset_s = asked_at - int(seconds) - int(micros) / 1e6
-        case _:  # the user may not run these commands
-            return NO_WITNESSES
+        case _:
+            return Witnesses()
     # The columns are id, address, flags, primary, unanswered ping, last pong, epoch, link, and then the slots.
     rows = [line.split() for line in text.splitlines()]
     own_id = next(row[0] for row in rows if b"myself" in row[2])

@@ -123,12 +123,14 @@ class TestInACluster:
             assert conn.run(ReplicaCheck().primaries_without_replica(conn)) == []
         assert refusals(cluster)
 
-    def test_exporter_does_not_repeat_a_refused_command_at_each_scrape(self, start_cluster):
+    def test_exporter_does_not_repeat_a_refused_command_at_each_scrape(self, start_cluster, monkeypatch):
+        monkeypatch.setattr("echomq.wire.in_sync._RECENT_S", 0)  # as if the scrapes were a minute apart
+        monkeypatch.setattr("echomq.wire.in_sync._READ_EVERY_S", 0)
         cluster = start_cluster(shards=1)
         with EchoMQ(url_of_user(cluster, f"{RULE} -cluster|nodes")) as mq:
             collector = Collector(mq)
             assert [collector.collect()[0].samples[0].value for _ in range(3)] == [1, 1, 1]
-        assert refusals(cluster) == 1
+        assert refusals(cluster) == 2, "once for the check of writes, and once for that of replicas"
 
     def test_each_primary_is_named_and_a_silent_one_hides_no_other(self, start_cluster):
         cluster = start_cluster(replicas=1)
