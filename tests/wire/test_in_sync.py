@@ -251,6 +251,13 @@ class TestLeavingOut:
         world.send_for(10)
         assert not stalls(world.send_for(30), over_s=0.31)
 
+    def test_process_that_sends_rarely_counts_a_slow_replica_again_once_it_keeps_up(self):
+        world = running(replica := Replica(0.4))
+        world.now += 10
+        replica.delay_s = 0.002
+        world.send_for(10, every_s=10)
+        assert world.is_waited_for(replica)
+
     def test_process_remembers_a_slow_replica_through_a_pause(self):
         world = running(Replica(0.4))
         assert not stalls(world.send_for(60, every_s=10))

@@ -109,10 +109,10 @@ class InSync:
         """Return the check for the writes that are being sent."""
         count, wanted, is_fresh_start = self.count, self.wanted, now > self._trusted_at + _RECENT_S
         needs_witnesses = is_fresh_start or self.may_be_split
-        in_trouble = needs_witnesses or self._silent.goes_on(now)
+        in_trouble = self.may_be_split or self._silent.goes_on(now)
         is_trial = self._candidates > count and now >= self._trial_at and not in_trouble
         replicas, seconds = (count + 1, _TRIAL_S) if is_trial else (wanted, _WAIT_S)
-        reads = in_trouble or not replicas or now >= self._read_at + _READ_EVERY_S
+        reads = in_trouble or is_fresh_start or not replicas or now >= self._read_at + _READ_EVERY_S
         return Check(now, count, replicas, seconds, is_trial, reads, needs_witnesses, is_fresh_start)
 
     def read(self, check: Check, attached: AttachedReplicas, witnesses: Witnesses) -> None:
