@@ -1,13 +1,18 @@
-"""The two guards of `echomq dash`, called without a socket."""
+"""The two guards of `echomq dash`, and how it opens a browser."""
 
 from __future__ import annotations
 
+import queue
+import re
 from base64 import b64encode
+from pathlib import Path
+from urllib.parse import urlsplit
+from urllib.request import url2pathname
 
 import pytest
 
-from echomq.dashboard.server import local_only, with_password
-from support.web import by_wsgi
+from echomq.dashboard.server import opened_in_browser, serving_guarded, with_password, with_secret
+from support.web import by_wsgi, over_http
 
 
 def greeter(environ, start_response):
@@ -15,20 +20,38 @@ def greeter(environ, start_response):
     return [environ.get("REMOTE_USER", "").encode()]
 
 
-@pytest.mark.parametrize(
-    ("address", "headers", "status"),
-    [
-        ("127.0.0.1", {"Host": "localhost:9000"}, 200),
-        ("::1", {"Host": "[::1]:9000"}, 200),
-        ("192.0.2.1", {}, 403),
-        ("", {}, 403),
-        ("127.0.0.1", {"Host": "127.0.0.1.example"}, 403),
-        ("127.0.0.1", {"Host": ""}, 403),
-        ("127.0.0.1", {"X-Forwarded-For": "192.0.2.1"}, 403),
-    ],
-)
-def test_without_a_password_only_this_machine_is_served(address, headers, status):
-    assert by_wsgi(local_only(greeter), address=address, headers=headers).status == status
+def echo_path(environ, start_response):
+    start_response("200 OK", [("Content-Type", "text/plain")])
+    return [f"{environ['SCRIPT_NAME']} {environ['PATH_INFO']}".encode()]
+
+
+@pytest.mark.parametrize(("path", "seen"), [("/5f0c", "/5f0c "), ("/5f0c/", "/5f0c /"), ("/5f0c/a/b", "/5f0c /a/b")])
+def test_pages_below_the_secret_get_it_as_their_prefix(path, seen):
+    assert by_wsgi(with_secret(echo_path, "5f0c"), path).body.decode() == seen
+
+
+@pytest.mark.parametrize("path", ["", "/", "/jobs", "/5f0/", "/5f0cc/", "//5f0c/", "/jobs/5f0c/", "/é/"])
+def test_every_other_path_is_refused_without_showing_the_secret(path):
+    reply = by_wsgi(with_secret(echo_path, "5f0c"), path)
+    assert (reply.status, b"5f0c" in reply.body) == (403, False)
+
+
+def test_each_start_has_a_long_secret_of_its_own():
+    with serving_guarded(echo_path) as first, serving_guarded(echo_path) as second:
+        secrets = {re.fullmatch(r"http://127\.0\.0\.1:\d+/(\w{32})/", address)[1] for address in (first, second)}
+        assert (len(secrets), over_http(first).status) == (2, 200)
+
+
+def test_browser_gets_a_private_file_instead_of_the_address(monkeypatch):
+    opened = queue.Queue()
+    monkeypatch.setattr("webbrowser.open", opened.put)
+    with opened_in_browser("http://127.0.0.1:1/5f0c-secret/"):
+        argument = opened.get(timeout=30)
+        page = Path(url2pathname(urlsplit(argument).path))
+        assert "5f0c-secret" not in argument
+        assert 'content="0; url=http://127.0.0.1:1/5f0c-secret/"' in page.read_text()
+        assert [path.stat().st_mode & 0o077 for path in (page, page.parent)] == [0, 0]
+    assert not page.parent.exists()
 
 
 def basic(credentials: str) -> str:

@@ -10,7 +10,6 @@ import math
 import random
 import signal
 import time
-import webbrowser
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from datetime import timedelta
@@ -21,7 +20,7 @@ import msgspec
 from echomq import Cron, EchoMQ, Every, Exponential, Jitter, Retry, Snooze, Worker, current_job, flow, results
 from echomq.app.testing.throwaway_server import Throwaway
 from echomq.dashboard import dashboard_wsgi
-from echomq.dashboard.server import local_only, serving
+from echomq.dashboard.server import opened_in_browser, serving_guarded
 from echomq.identity.minter import Minter, wall_clock_ms
 from echomq.protocol.call import Call
 from echomq.protocol.keys import keys
@@ -261,9 +260,8 @@ def main() -> None:
         pages = dashboard_wsgi(
             mq, allow=lambda _: "write", mask=lambda name, value: "****" if name == "card" else value
         )
-        with live_worker(mq, queues=["orders"]), serving(local_only(pages)) as address:
+        with live_worker(mq, queues=["orders"]), serving_guarded(pages) as address, opened_in_browser(address):
             print(f"The dashboard is at {address} (Ctrl-C stops it and deletes the shop)", flush=True)
-            Thread(target=webbrowser.open, args=(address,), daemon=True).start()
             _trade(mq)
 
 

@@ -33,7 +33,7 @@ def pausing(queue: str, prefix: str = "") -> dict:
 
 def over_http(url: str, path="/", *, method="GET", headers=None, body=None) -> Reply:
     with closing(HTTPConnection(urlsplit(url).netloc, timeout=30)) as connection:
-        connection.request(method, path, body, headers or {})
+        connection.request(method, urlsplit(url).path.rstrip("/") + path, body, headers or {})
         response = connection.getresponse()
         return Reply(response.status, dict(response.headers), response.read())
 

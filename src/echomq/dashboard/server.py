@@ -1,15 +1,19 @@
-"""The small web server for `echomq dash`, and its two access guards: local requests only, or a password."""
+"""The small web server for `echomq dash`, and its two access guards: a secret address, or a password."""
 
 from __future__ import annotations
 
 import base64
 import hmac
 import logging
+import secrets
 import socket
+import webbrowser
 from collections.abc import Generator, Iterable
 from contextlib import contextmanager, suppress
 from ipaddress import ip_address
+from pathlib import Path
 from socketserver import TCPServer, ThreadingMixIn
+from tempfile import TemporaryDirectory
 from threading import Thread
 from typing import Final
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
@@ -17,13 +21,10 @@ from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from echomq._system import system
 from echomq.dashboard.access_control import refused
-from echomq.dashboard.visitor import host_name
 from echomq.dashboard.wsgi import send
 from echomq.identity.errors import EchoMQError
 
 log: Final = logging.getLogger("echomq.dashboard")
-
-_PROXY_HEADERS: Final = frozenset(("HTTP_FORWARDED", "HTTP_X_FORWARDED_FOR", "HTTP_X_REAL_IP"))
 
 
 def is_loopback(host: str) -> bool:
@@ -37,14 +38,14 @@ def is_loopback(host: str) -> bool:
         return False
 
 
-def local_only(inner: WSGIApplication) -> WSGIApplication:
-    """Wrap a WSGI app to allow only requests that come from this machine, are addressed to it, and were not proxied."""
+def with_secret(inner: WSGIApplication, secret: str) -> WSGIApplication:
+    """Wrap a WSGI app to serve it only below `/SECRET`. A cookie would also go to other users' ports on this host."""
 
     def application(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
-        ends = environ.get("REMOTE_ADDR", ""), host_name(environ.get("HTTP_HOST", ""))
-        if all(map(is_loopback, ends)) and _PROXY_HEADERS.isdisjoint(environ):
-            return inner(environ, start_response)
-        sentence = "This dashboard accepts only local requests: open it at localhost, or start it with --password-file."
+        given, slash, rest = environ.get("PATH_INFO", "").removeprefix("/").partition("/")
+        if hmac.compare_digest(given.encode(), secret.encode()):
+            return inner(environ | {"SCRIPT_NAME": f"/{secret}", "PATH_INFO": slash + rest}, start_response)
+        sentence = "Open the address that `echomq dash` printed when it started, or start it with --password-file."
         return send(refused(403, sentence), environ, start_response)
 
     return application
@@ -117,3 +118,27 @@ def serving(application: WSGIApplication, host: str = "127.0.0.1", port: int = 0
             yield f"http://{server.server_name}:{server.server_port}/"
         finally:
             server.shutdown()
+
+
+@contextmanager
+def serving_guarded(
+    pages: WSGIApplication, host: str = "127.0.0.1", port: int = 0, password: bytes | None = None
+) -> Generator[str, None, None]:
+    """Like `serving`, but require the password. Without one, serve only a new, secret address."""
+    secret = secrets.token_hex(16)
+    with serving(
+        with_secret(pages, secret) if password is None else with_password(pages, password), host, port
+    ) as root:
+        yield f"{root}{secret}/" if password is None else root
+
+
+@contextmanager
+def opened_in_browser(address: str) -> Generator[None, None, None]:
+    """Open an address through a private file that redirects to it, since every user can read a browser's arguments."""
+    with TemporaryDirectory(prefix="echomq-dash-", ignore_cleanup_errors=True) as folder:
+        page = Path(folder, "dashboard.html")
+        page.touch(0o600)
+        page.write_text(f'<!doctype html><meta http-equiv="refresh" content="0; url={address}">', encoding="utf-8")
+        # Open the browser in a thread, because with some browsers the call never returns.
+        Thread(target=webbrowser.open, args=(page.as_uri(),), daemon=True).start()
+        yield

@@ -7,12 +7,14 @@ import signal
 import socket
 from base64 import b64encode
 from contextlib import closing, contextmanager
+from urllib.parse import urlsplit
 
 import pytest
 
 from echomq import EchoMQ, jobs, mint
 from echomq.cli.commands.dash import _password
 from support.examples import ROOT
+from support.nginx import nginx
 from support.servers import wait_until
 from support.subprocesses import NOTING, Process
 from support.web import over_http, pausing
@@ -29,7 +31,7 @@ def started(tmp_path, server, queue, monkeypatch):
     @contextmanager
     def start(*command, stop=signal.SIGINT):
         with closing(Process(tmp_path, NOTING, server, queue, command=command)) as process:
-            yield process, re.search(r"http://127\.0\.0\.1:\d+/", process.line())[0]
+            yield process, re.search(r"http://127\.0\.0\.1:\d+/\S*", process.line())[0]
             process.signal(stop)
             assert process.wait() == 0, process.log
             assert "Traceback" not in process.log
@@ -40,10 +42,23 @@ def started(tmp_path, server, queue, monkeypatch):
 @pytest.mark.slow
 def test_read_only_dash_opens_the_browser_and_refuses_actions(started, queue):
     with started(*DASH, "--read-only", "--open") as (process, url):
-        process.expect(f"opened {url}")
+        assert re.fullmatch(r"opened file://\S+/dashboard\.html", process.line())
         wait_until(lambda: queue.encode() in over_http(url).body, what="the page has its numbers")
         assert over_http(url, **pausing(queue)).status == 403
-        assert over_http(url, headers={"Host": "other.example"}).status == 403
+
+
+@pytest.mark.slow
+def test_behind_a_bare_proxy_only_the_secret_address_is_served(started, queue, tmp_path):
+    with started(*DASH) as (_, url), nginx(tmp_path, urlsplit(url).port) as proxy:
+        for path in ("/", "/jobs", "/static/dash.css"):
+            assert over_http(proxy, path).status == 403
+        assert over_http(proxy, **pausing(queue)).status == 403
+        address = proxy + urlsplit(url).path
+        wait_until(lambda: queue.encode() in over_http(address).body, what="the page has its numbers")
+        page = over_http(address)
+    assert page.headers["referrer-policy"] == "same-origin"
+    links = re.findall(r'(?:href|src|action)="([^"#?]+)', page.body.decode())
+    assert {link[: len(urlsplit(url).path)] for link in links} == {urlsplit(url).path}
 
 
 @pytest.mark.slow
@@ -79,7 +94,7 @@ def test_non_utf8_or_oversized_password_file_exits_2(run_cli, tmp_path, monkeypa
 def test_sample_shop_program_serves_its_dashboard_and_opens_the_browser(started):
     program = f"import sys; sys.path.append({str(ROOT / 'tests')!r}); from support import shop; shop.main()"
     with started("-c", program) as (process, url):
-        process.expect(f"opened {url}")
+        assert re.fullmatch(r"opened file://\S+/dashboard\.html", process.line())
         wait_until(lambda: b"webhooks" in over_http(url).body, what="the page has its numbers")
 
 
