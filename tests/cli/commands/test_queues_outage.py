@@ -16,7 +16,7 @@ from support import shop as made_up
 from support.pages import show
 
 
-def test_queues_and_schedules_commands_report_failing_jobs_while_health_exits_0(server, run_cli):
+def test_queues_and_schedules_commands_report_failing_jobs_and_health_exits_7(server, run_cli):
     with made_up.lively(server.url) as mq, made_up.outage(mq):
         trouble = mq.queue("mail").info().trouble
         assert trouble.startswith("50 retrying, ")
@@ -24,7 +24,7 @@ def test_queues_and_schedules_commands_report_failing_jobs_while_health_exits_0(
             said = re.findall("jobs are failing in (.*)", run_cli("queues", *words).out)
             assert said == [f"mail: {trouble}"]
         assert json.loads(run_cli("queues", "mail", "--json").out)["queues"][0]["trouble"] == trouble
-        assert run_cli("health", "mail").code == 0
+        assert run_cli("health", "mail").code == 7
 
         assert re.search(r"receipts .* ago, retrying, \d+ runs? skipped", run_cli("schedules").out)
         assert re.search(r", retrying: JOB\w+\nskipped: +\d+ run", run_cli("schedules", "mail", "receipts").out)
