@@ -10,13 +10,14 @@ import logging
 import threading
 from contextlib import AbstractContextManager, ExitStack
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.retry_snooze_discard import Discard
 from echomq.identity.forks import on_preload
 from echomq.integrations.extras import needs
 from echomq.integrations.run_facts import failure_of, in_span_of, waited_s
+from echomq.protocol.validation import flag
 
 with needs("sentry"):
     import sentry_sdk
@@ -25,20 +26,27 @@ with needs("sentry"):
 if TYPE_CHECKING:
     from sentry_sdk.types import Event, Hint
 
+    from echomq.app.app import App
+
 
 class Sentry:
     """Middleware that gives each run a separate Sentry scope, and reports a job's last failure.
 
     Register it first, so that it sees the errors of other middleware. It does nothing until `sentry_sdk.init()`.
+
+    Args:
+        local_variables: Whether a job's tracebacks keep their local variables, which include its decoded arguments.
+            Default: only if the app has no codec.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, local_variables: bool | None = None) -> None:
+        self.internal_local_variables = None if local_variables is None else flag("local_variables", local_variables)
         _install_log_hooks()
         on_preload(self, _stop_sending_thread)
 
     def around(self, job: JobContext) -> AbstractContextManager[object]:
         """Open the run's Sentry scope, which lasts until the returned context manager exits."""
-        block, scope = own_scope()
+        block, scope = _own_scope(job)
         block.push(partial(_report_if_final_failure, job))
         wait_s = waited_s(job)
         _set_up_scope(
@@ -60,14 +68,43 @@ def _stop_sending_thread(_: Sentry) -> None:
             thread.join(client.options["shutdown_timeout"])
 
 
-def own_scope() -> tuple[ExitStack, sentry_sdk.Scope]:
+def scope_block(job: JobContext) -> ExitStack:
+    """Open an isolation scope for a job's run or a batch's call, and return an `ExitStack` that closes it."""
+    return _own_scope(job)[0]
+
+
+def _own_scope(job: JobContext) -> tuple[ExitStack, sentry_sdk.Scope]:
     """Open an isolation scope. Return an `ExitStack` that closes the scope, and the scope itself."""
     # Avoid `contextmanager`, which assigns to an attribute of the job's exception. That fails if the exception is
     # frozen.
     block, isolation = ExitStack(), sentry_sdk.isolation_scope()
     scope = isolation.__enter__()
     block.callback(isolation.__exit__, None, None, None)
+    mq = cast("App", job.internal_mq)
+    choices = (each.internal_local_variables for each in mq.middleware_stack.instances if isinstance(each, Sentry))
+    if not next((choice for choice in choices if choice is not None), mq.codecs.first is None):
+        scope.add_event_processor(_drop_local_variables)
+        _hide_variables_in_our_logs()
     return block, scope
+
+
+@cache
+def _hide_variables_in_our_logs() -> None:
+    """Cover the tracebacks that a worker logs outside a job's scope, as of a failed batch or `backoff` function."""
+    global_event_processors.append(
+        lambda event, hint: (
+            _drop_local_variables(event, hint) if event.get("logger", "").startswith("echomq") else event
+        )
+    )
+
+
+def _drop_local_variables(event: Event, _: Hint) -> Event:
+    if "exception" not in event:  # otherwise the SDK would add a stack with its variables, after all processors
+        event.setdefault("threads", {"values": []})
+    for owner in (*event.get("exception", {}).get("values", ()), *event.get("threads", {}).get("values", ())):
+        for frame in owner.get("stacktrace", {}).get("frames", ()):
+            frame.pop("vars", None)
+    return event
 
 
 def _set_up_scope(
@@ -133,6 +170,7 @@ def _report_death(record: logging.LogRecord) -> bool:
         name, error = line.get("job_name"), line["error"]
         with in_span_of(line.get("job_id")), sentry_sdk.isolation_scope() as scope:
             _set_up_scope(scope, name, line.get("job_id"), line["queue"], line.get("attempt"), line.get("lateness_ms"))
+            scope.add_event_processor(_drop_local_variables)  # the worker's own frames hold the job
             sentry_sdk.capture_message(
                 record.getMessage() if name is None else f"{name} is dead: {error}",
                 "error",
