@@ -22,6 +22,7 @@ from support.raw import RawClient
 from support.servers import wait_until
 
 IDLE = "0.3"
+DEFAULT_FSYNC = b"everysec" if sys.platform == "darwin" else b"always"
 
 USER = """
 import os, subprocess, sys

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import os
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +13,7 @@ import pytest
 from echomq import EchoMQ, InvalidInputError, Worker, connect
 from echomq.cli.shared import connected
 from echomq.errors import EmbeddedServerError
+from echomq.wire import server_choice
 from echomq.wire.embedded import find_home
 from support import embedded
 
@@ -24,13 +27,18 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "shop"
 
 
+def worker_of(mq: EchoMQ) -> Worker:
+    mq.job(name="hello")(lambda: None)
+    return Worker(mq)
+
+
 def choose(**options: Any) -> None:
     EchoMQ(**options).backend.connections.server.source()
 
 
 @pytest.mark.parametrize(
     ("variable", "options"),
-    [("REDIS_URL", {}), ("VALKEY_URL", {}), ("ECHOMQ_URL", {"durable": True}), ("ECHOMQ_URL", {"home": ".echomq"})],
+    [("REDIS_URL", {}), ("VALKEY_URL", {}), ("ECHOMQ_URL", {"home": ".echomq"})],
 )
 def test_embedded_server_notice_names_the_folder_and_ignored_url_variable_once(
     shop, monkeypatch, caplog, variable, options
@@ -43,12 +51,70 @@ def test_embedded_server_notice_names_the_folder_and_ignored_url_variable_once(
     assert "secret" not in said
 
 
-def test_embedded_server_notice_names_a_late_load_dotenv(shop, monkeypatch, caplog) -> None:
-    mq = EchoMQ()
+def test_url_that_is_set_after_the_app_was_created_is_refused(shop, monkeypatch) -> None:
+    late, in_use, chosen = EchoMQ(), EchoMQ(), EchoMQ(embedded=True)
+    in_use.backend.connections.server.source()
     monkeypatch.setenv("ECHOMQ_URL", f"unix://{shop}/socket")
-    mq.backend.connections.server.source()
-    (said,) = caplog.messages
-    assert "set after EchoMQ() was called, as by a late load_dotenv()" in said
+    for use in (late.connection, lambda: asyncio.run(late.aconnection()), worker_of(late).run):
+        with pytest.raises(InvalidInputError, match=r"ECHOMQ_URL was set after EchoMQ\(\).*load_dotenv"):
+            use()
+    for mq in (in_use, chosen):
+        assert mq.backend.connections.server.source().home == shop / ".echomq"
+    assert not list(shop.iterdir())
+
+
+def test_durable_beside_a_url_variable_is_refused_only_if_it_is_true(shop, monkeypatch) -> None:
+    monkeypatch.setenv("ECHOMQ_URL", f"unix://{shop}/socket")
+    with pytest.raises(InvalidInputError, match="ECHOMQ_URL is set, but durable=True"):
+        choose(durable=True)
+    choose(durable=True, embedded=True)
+    for durable in (False, None):
+        assert repr(EchoMQ(durable=durable).backend.connections.server) == f"{shop}/socket"
+
+
+@pytest.fixture
+def deployed(monkeypatch) -> None:
+    """Like a process on Kubernetes, without a terminal."""
+    for name in server_choice._DEVELOPMENT:
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+    monkeypatch.setattr(os, "isatty", lambda _: False)
+
+
+@pytest.mark.parametrize(
+    ("variable", "platform"),
+    [("KUBERNETES_SERVICE_HOST", "Kubernetes"), ("DYNO", "Heroku"), ("CLOUD_RUN_JOB", "Google Cloud Run")],
+)
+def test_deployed_process_creates_no_server(shop, deployed, monkeypatch, variable, platform) -> None:
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST")
+    monkeypatch.setenv(variable, "1")
+    worker = worker_of(EchoMQ())
+    for use in (EchoMQ(durable=False).connection, connect, worker.run, connected(None, creates=True).__enter__):
+        with pytest.raises(InvalidInputError, match=f"on {platform} .*ECHOMQ_URL.*ECHOMQ_EMBEDDED=1"):
+            use()
+    assert not list(shop.iterdir())
+
+
+@pytest.mark.parametrize("options", [{"home": "data"}, {"durable": True}, {"embedded": True}], ids=str)
+def test_deployed_process_may_ask_for_the_embedded_server(deployed, options) -> None:
+    assert EchoMQ(**options).backend.connections.server.source().is_missing
+
+
+@pytest.mark.parametrize("variable", ["ECHOMQ_EMBEDDED", "ECHOMQ_HOME", "CI", "PYTEST_VERSION", "JPY_PARENT_PID"])
+def test_first_job_in_a_pod_needs_no_set_up_in_a_test_or_notebook(deployed, monkeypatch, variable) -> None:
+    monkeypatch.setenv(variable, "1")
+    assert EchoMQ().backend.connections.server.source().is_missing
+
+
+@pytest.mark.parametrize("terminal", [0, 1, 2])
+def test_first_job_in_a_pod_needs_no_set_up_in_a_terminal(deployed, monkeypatch, terminal) -> None:
+    monkeypatch.setattr(os, "isatty", lambda fd: fd == terminal)
+    assert EchoMQ().backend.connections.server.source().is_missing
+
+
+def test_deployed_process_uses_a_folder_that_exists(shop, deployed) -> None:
+    (shop / ".echomq").mkdir()
+    assert EchoMQ().backend.connections.server.source().home == shop / ".echomq"
 
 
 def test_explicitly_chosen_embedded_server_logs_no_notice(caplog) -> None:
@@ -68,9 +134,7 @@ def test_embedded_server_can_be_disabled_by_option_or_environment(shop, monkeypa
     with pytest.raises(InvalidInputError, match=r"embedded=False.*ECHOMQ_URL"):
         EchoMQ(embedded=False).connection()
     monkeypatch.setenv("ECHOMQ_EMBEDDED", value)
-    mq = EchoMQ()
-    mq.job(name="hello")(lambda: None)
-    worker = Worker(mq)
+    worker = worker_of(EchoMQ())
     for use in (EchoMQ(durable=True).connection, connect, worker.run, connected(None, creates=True).__enter__):
         with pytest.raises(InvalidInputError, match=f"ECHOMQ_EMBEDDED(=| must be 0 or 1, not ){value}"):
             use()

@@ -8,10 +8,11 @@
 `+sentinel` may follow each of the first four schemes. Celery's `sentinel://a;sentinel://b?master_name=service` and
 `redis+socket:///path?virtual_host=0`, and Lettuce's `redis-sentinel://a,b?sentinelMasterId=service`, work too.
 
-Options after `?`: `username`, `password`, `db`, `wire` (`4`, `6` or `auto`), `replicas`, `connect_timeout` and
-`call_timeout` (seconds); `ssl_ca_certs`, `ssl_ca_path`, `ssl_ca_data`, `ssl_certfile`, `ssl_keyfile`, `ssl_password`,
-`ssl_cert_reqs` (`required` or `none`), `ssl_check_hostname` and `ssl_strict`; `sentinel_username`, `sentinel_password`
-and `sentinel_ssl`. The Sentinels share the `ssl_` options, except those that are given again with `sentinel_` in front.
+Options after `?`: `username`, `password`, `db`, `wire` (`4`, `6` or `auto`), `replicas`, `eviction` (`allow`),
+`connect_timeout` and `call_timeout` (seconds); `ssl_ca_certs`, `ssl_ca_path`, `ssl_ca_data`, `ssl_certfile`,
+`ssl_keyfile`, `ssl_password`, `ssl_cert_reqs` (`required` or `none`), `ssl_check_hostname` and `ssl_strict`;
+`sentinel_username`, `sentinel_password` and `sentinel_ssl`. The Sentinels share the `ssl_` options, except those that
+are given again with `sentinel_` in front.
 
 So that one URL serves redis-py too, its options are translated, or ignored if they only tune that client.
 """
@@ -52,7 +53,8 @@ _TLS_OPTIONS: Final = (
     "ssl_check_hostname",
     "ssl_strict",
 )
-_OPTIONS: Final = ("username", "password", "db", "wire", "connect_timeout", "call_timeout", "replicas", *_TLS_OPTIONS)
+_TIMEOUTS: Final = ("connect_timeout", "call_timeout")
+_OPTIONS: Final = ("username", "password", "db", "wire", *_TIMEOUTS, "replicas", "eviction", *_TLS_OPTIONS)
 _SENTINEL_OPTIONS: Final = ("master_name", "sentinel_username", "sentinel_password", "sentinel_ssl")
 _SYNONYMS: Final = {"check_hostname": "ssl_check_hostname", "sentinelMasterId": "master_name", "virtual_host": "db"}
 _REDIS_PY_TIMEOUTS: Final = {"call_timeout": "socket_timeout", "connect_timeout": "socket_connect_timeout"}
@@ -181,6 +183,9 @@ class Target:
     `"home"` is the node that is expected to store the version fence, and connecting to it fails if the fence key is on
     another node. `"node"` is any node.
     """
+    allows_eviction: bool = False
+    internal_why_closed: Callable[[], str] | None = field(default=None, repr=False, compare=False)
+    """Returns why the server has just closed a connection, or an empty string if that is unknown."""
 
     def at(self, host: str, port: int) -> Target:
         """Return the same settings for one server at another address."""
@@ -189,6 +194,11 @@ class Target:
     def seeds(self) -> tuple[Target, ...]:
         """Return one target for each host that the URL names."""
         return (replace(self, other_hosts=()), *(self.at(host, port) for host, port in self.other_hosts))
+
+    def internal_explained(self, reason: str) -> str:
+        """Return the `reason` for a lost connection, with its cause if that is known."""
+        cause = self.internal_why_closed and self.internal_why_closed()
+        return f"{reason}: {cause}" if cause else reason
 
     @property
     def address(self) -> str:
@@ -224,12 +234,15 @@ def parse_url(url: str) -> Target:
     options = _options(parts, shown)
     user, password = _credentials(parts, options, shown)
     wire = check_wire(options["wire"], f"{shown!r}: wire=") if "wire" in options else None
+    if options.get("eviction", "allow") != "allow":
+        raise InvalidInputError(f"{shown!r}: write eviction=allow, or leave that option out")
     common = Target(
         tls=_tls(options, shown) if scheme.startswith(_SECURE) else None,
         user=user,
         password=password,
         wire=wire,
         replicas=_replicas(options["replicas"], shown) if "replicas" in options else None,
+        allows_eviction="eviction" in options,
         connect_timeout=_seconds("connect_timeout", options, shown),
         call_timeout=_seconds("call_timeout", options, shown),
     )

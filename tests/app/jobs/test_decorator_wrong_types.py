@@ -59,7 +59,6 @@ def asserting(**options: Any) -> object:
     ("made", "word"),
     [
         (app_with, "events"),
-        (embedded, "durable"),
         *[(worker, word) for word in ("burst", "events", "log_payloads", "prune_schedules")],
         (partial(supervisor, "tasks:mq"), "reload"),
         (under_test, "eager"),
@@ -71,6 +70,12 @@ def test_boolean_options_reject_truthy_and_falsy_non_booleans(
 ) -> None:
     with pytest.raises(InvalidInputError, match=f"^{word} must be True or False, not "):
         made(**{word: wrong})
+
+
+@pytest.mark.parametrize("wrong", [5, "no", [], UNTYPED])
+def test_durable_rejects_non_booleans_other_than_none(wrong: object) -> None:
+    with pytest.raises(InvalidInputError, match=r"^durable must be True or False, not "):
+        embedded(durable=wrong)
 
 
 @pytest.mark.parametrize("word", ["retries", "schedules", "raise_errors"])

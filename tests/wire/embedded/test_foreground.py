@@ -18,7 +18,7 @@ from echomq.wire.embedded.probe import ServerAnswer
 from echomq.wire.embedded.server_program import find_binary
 from echomq.wire.embedded.start_on_demand import EmbeddedSource
 from echomq.wire.url import parse_url
-from support.embedded import IDLE, alive, call, is_gone, pid_of, server_pid
+from support.embedded import DEFAULT_FSYNC, IDLE, alive, call, is_gone, pid_of, server_pid
 from support.servers import wait_until
 
 SERVE = """
@@ -65,9 +65,20 @@ def test_foreground_server_outlives_its_clients_and_stops_on_sigint(
     source.release()
 
 
-@pytest.mark.parametrize(("flags", "fsync"), [(["--durable"], b"always"), ([], b"everysec")], ids=["durable", "plain"])
-def test_a_server_that_is_started_durable_syncs_every_write(home: Path, flags: list[str], fsync: bytes) -> None:
-    with subprocess.Popen([sys.executable, "-m", "echomq", "server", "--home", str(home), *flags]) as process:
+@pytest.mark.parametrize(
+    ("flags", "fsync"),
+    [
+        ("--home . --durable", b"always"),
+        ("--home . --no-durable", b"everysec"),
+        ("--home .", DEFAULT_FSYNC),
+        ("--app tasks:mq", b"everysec"),
+        ("--app tasks:mq --durable", b"always"),
+    ],
+)
+def test_flag_or_else_the_app_decides_whether_every_write_is_synced(home: Path, flags: str, fsync: bytes) -> None:
+    home.mkdir(0o700)
+    (home / "tasks.py").write_text("from echomq import EchoMQ\nmq = EchoMQ(home='.', durable=False)")
+    with subprocess.Popen([sys.executable, "-m", "echomq", "server", *flags.split()], cwd=home) as process:
         try:
             wait_until(lambda: status(home).running, what="the server")
             assert call(home, "CONFIG", "GET", "appendfsync") == [b"appendfsync", fsync]

@@ -1,5 +1,9 @@
-"""An idle embedded server keeps running while its confirmed writes don't fit on its disk, and only then."""
+"""On a full disk, an embedded server that syncs stops until there is room.
 
+One that doesn't sync keeps running while its confirmed writes don't fit, even if it is idle.
+"""
+
+import asyncio
 import os
 import subprocess
 import sys
@@ -7,6 +11,9 @@ import sys
 import psutil
 import pytest
 
+from echomq import EchoMQ
+from echomq.errors import DisconnectedError
+from echomq.wire.embedded import EmbeddedSource
 from support.embedded import call, info, is_gone, server_pid
 from support.machine_load import stretched
 from support.privileges import UNSHARE_MOUNTS
@@ -28,7 +35,7 @@ from support.servers import wait_until
 disk = Path(sys.argv[1])
 subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4m,mode=700", "none", disk], check=True)
 home = disk / "home"
-source = EmbeddedSource(home)
+source = EmbeddedSource(home, durable=sys.argv[-1] == "durable")
 
 def log():
     return (home / "supervisor.log").read_text()
@@ -63,6 +70,33 @@ def scenario():
         wait_until(lambda: is_gone(home))
         source.prepare()
         assert call(home, "STRLEN", "confirmed") == 100_000
+"""
+
+WITH_A_SENDER = """
+import asyncio, os, pytest
+from concurrent.futures import ThreadPoolExecutor
+from echomq import EchoMQ
+from echomq.errors import EchoMQError
+
+def scenario():
+    hasty, patient = (EchoMQ(home=home, patience=seconds) for seconds in (0.2, 40))
+    work, later = (mq.job(name="work")(lambda text: None) for mq in (hasty, patient))
+    confirmed = []
+    with pytest.raises(EchoMQError, match="disk of .* is full"):
+        while True:
+            confirmed.append(work.enqueue("x" * 100))
+    with pytest.raises(EchoMQError, match="disk of .* is full"):
+        asyncio.run(work.aenqueue("awaited"))
+    for command in ("health", "server"):
+        words, environment = [sys.executable, "-m", "echomq", command], os.environ | {"ECHOMQ_HOME": str(home)}
+        done = subprocess.run(words, env=environment, capture_output=True, text=True)
+        assert (done.returncode, "is full" in done.stderr, "module" in done.stderr) == (1, True, False), done
+    with ThreadPoolExecutor() as threads:
+        waiting = threads.submit(later.enqueue, "later")
+        wait_until(lambda: patient.backend.connections._reachability.lasted_s())
+        (disk / "filler").rename(home / "data/temp-rewriteaof-bg-7.aof")
+        confirmed.append(waiting.result())
+    assert {job.state() for job in confirmed} == {"pending"}
 """
 
 WITH_EVERYTHING_WRITTEN = """
@@ -104,8 +138,29 @@ def test_idle_server_that_has_written_everything_stops_on_a_full_disk(on_a_full_
     assert done.returncode == 0, done.stderr
 
 
-def test_idle_server_that_cannot_write_to_a_disk_with_room_stops(home, source):
+@pytest.mark.slow
+@pytest.mark.privileged("mount namespaces")
+def test_calls_name_the_full_disk_and_go_on_once_there_is_room(on_a_full_disk):
+    done = on_a_full_disk(WITH_A_SENDER, "durable")
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("awaits", [False, True])
+def test_call_whose_write_fails_on_a_disk_with_room_names_the_disk(home, awaits):
     require_linux("prlimit")
+    with EchoMQ(home=home, durable=True) as mq:
+        work = mq.job(name="work", result_ttl=0)(lambda text: None)  # a lost reply isn't followed by a repeat
+        first = work.enqueue("first")
+        psutil.Process(server_pid(home)).rlimit(psutil.RLIMIT_FSIZE, (50_000, 50_000))
+        with pytest.raises(DisconnectedError, match=f"the disk of {home} is full or refuses writes"):
+            asyncio.run(work.aenqueue("x" * 100_000)) if awaits else work.enqueue("x" * 100_000)
+        assert (first.state(), mq.queue("default").info().pending) == ("pending", 1)
+        assert mq.backend.connections.server.source().prepare().internal_explained("closed") == "closed"
+
+
+def test_idle_server_that_cannot_write_to_a_disk_with_room_stops(home):
+    require_linux("prlimit")
+    source = EmbeddedSource(home, durable=False)
     source.prepare()
     psutil.Process(server_pid(home)).rlimit(psutil.RLIMIT_FSIZE, (50_000, 50_000))
     call(home, "SET", "too large", "x" * 100_000)

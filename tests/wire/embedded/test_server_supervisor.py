@@ -113,18 +113,6 @@ def test_finished_work_does_not_stay_in_the_file_that_each_start_replays(home: P
     wait_until(lambda: stored_bytes() < 5_000_000)
 
 
-def test_durable_option_switches_a_running_server_to_appendfsync_always(home: Path, source: EmbeddedSource) -> None:
-    source.prepare()
-    assert call(home, "CONFIG", "GET", "appendfsync")[1] == b"everysec"
-    careful = EmbeddedSource(home, durable=True)
-    careful.prepare()
-    assert call(home, "CONFIG", "GET", "appendfsync")[1] == b"always"
-    os.kill(server_pid(home), signal.SIGKILL)
-    careful.prepare()
-    assert call(home, "CONFIG", "GET", "appendfsync")[1] == b"always"
-    careful.release()
-
-
 @pytest.mark.slow
 def test_start_waits_beyond_its_limit_for_a_loading_server_and_logs_the_progress(
     home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture

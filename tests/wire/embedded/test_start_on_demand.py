@@ -18,6 +18,7 @@ from echomq.wire.embedded import locks
 from echomq.wire.embedded.folder import locate
 from echomq.wire.embedded.start_on_demand import EmbeddedSource
 from support.embedded import (
+    DEFAULT_FSYNC,
     IDLE,
     User,
     alive,
@@ -42,7 +43,7 @@ def test_first_use_starts_a_private_persistent_server(home: Path, source: Embedd
     promised = {
         b"port": b"0",
         b"appendonly": b"yes",
-        b"appendfsync": b"everysec",
+        b"appendfsync": DEFAULT_FSYNC,
         b"maxmemory-policy": b"noeviction",
         b"save": b"",
         b"hash-max-listpack-value": b"1024",

@@ -36,8 +36,9 @@ _POLL_S: Final = 0.002
 class Throwaway:
     """A private, empty embedded server: `with Throwaway() as server: ... server.url`.
 
-    It is the same bundled server that `EchoMQ()` starts. If this process is killed, the server exits within ten seconds
-    but leaves its temporary directory behind. Raises `EmbeddedServerError` if it cannot start.
+    It is the same bundled server that `EchoMQ()` starts, but doesn't wait for the disk. If this process is killed, the
+    server exits within ten seconds but leaves its temporary directory behind. Raises `EmbeddedServerError` if it cannot
+    start.
     """
 
     __test__ = False
@@ -67,7 +68,7 @@ class Throwaway:
         if self._url:
             raise InvalidInputError(f"{self!r} is already running")
         home = Path(tempfile.mkdtemp(prefix="echomq-test-"))
-        source = EmbeddedSource(home)
+        source = EmbeddedSource(home, durable=False)
         try:
             path = source.prepare().path
         except BaseException:

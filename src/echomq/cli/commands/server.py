@@ -17,8 +17,13 @@ def server(
         ),
     ] = None,
     durable: Annotated[
-        bool, typer.Option("--durable", help="Sync every write to disk, instead of syncing once a second.")
-    ] = False,
+        bool | None,
+        typer.Option(
+            "--durable/--no-durable",
+            help="Sync every write, or once a second. Default: as the app says, else every write except on macOS.",
+            show_default=False,
+        ),
+    ] = None,
 ) -> None:
     """Run the embedded server.
 
@@ -31,17 +36,18 @@ def server(
     \b
     Examples:
       echomq server
-      echomq server --home /var/lib/echomq --durable
+      echomq server --home /var/lib/echomq --no-durable
     """
     from echomq.cli import chosen_app
     from echomq.identity.errors import InvalidInputError
-    from echomq.wire.embedded import EmbeddedSource, serve
+    from echomq.wire.embedded import serve
 
     if home is None and (mq := chosen_app.app()):
         server = mq.backend.connections.server
-        if not isinstance(source := server.source(quiet=True), EmbeddedSource):
+        if server.target is not None:
             raise InvalidInputError(
                 f"the app uses {server!r}, not the embedded server: pass --home to start an embedded server anyway"
             )
-        home, durable = source.home, durable or source.durable
-    serve(home, durable=durable)
+        serve(server.home, durable=server.durable if durable is None else durable)
+    else:
+        serve(home, durable=durable)

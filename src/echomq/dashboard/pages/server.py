@@ -47,7 +47,12 @@ def _report(visit: Visit, name: str, reading: _Reading) -> Html:
     if not info:
         return page_parts.empty("The server is responding, but does not allow this user to run INFO.")
     notes = [
-        page_parts.note("Jobs can be lost.", page_parts.sentence(why), _advice(fix, config), bad=False)
+        page_parts.note(
+            "Results can be lost." if "volatile" in why else "Jobs can be lost.",
+            page_parts.sentence(why),
+            _advice(fix, config),
+            bad=False,
+        )
         for fix, why in risks_of_loss(info, config or {}).items()
     ]
     if "err" in (info.get("aof_last_write_status"), info.get("rdb_last_bgsave_status")):

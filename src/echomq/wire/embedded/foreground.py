@@ -13,6 +13,7 @@ from echomq.protocol.errors import EmbeddedServerError
 from echomq.wire.embedded import error_messages, locks, probe, server_supervisor
 from echomq.wire.embedded.folder import find_home, locate, open_folder
 from echomq.wire.embedded.server_program import find_binary
+from echomq.wire.embedded.start_on_demand import syncs
 from echomq.wire.module_file import find_module
 
 
@@ -54,7 +55,7 @@ def status(home: str | os.PathLike[str] | None = None) -> ServerStatus:
 
 
 def serve(
-    home: str | os.PathLike[str] | None = None, *, durable: bool = False, say: Callable[[str], None] = print
+    home: str | os.PathLike[str] | None = None, *, durable: bool | None = None, say: Callable[[str], None] = print
 ) -> None:
     """Run a folder's server until SIGINT, SIGTERM or SIGHUP. Call this from the main thread.
 
@@ -82,7 +83,7 @@ def serve(
             binary=binary,
             start_fd=start_fd,
             idle_s=None,
-            durable=durable,
+            durable=syncs(durable),
         )
         failure = supervisor(module=str(module or "")).run()
         if module is not None and failure and error_messages.blames_module(failure):

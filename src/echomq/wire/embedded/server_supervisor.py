@@ -9,10 +9,11 @@ Invariants:
 * The server inherits `server.lock` and holds it even without a supervisor, so two servers never write to one folder.
 * An idle server is stopped only while `users.lock` is held exclusively, so no user arrives during shutdown.
 * An idle server is not stopped while it has confirmed writes that don't fit on its disk.
+* A server is not started on a full disk. One that syncs would exit again at its first write.
 * The user's data is never deleted.
 """
 
-# ruff: noqa: PTH105, PTH108, PTH112, PTH116, PTH118, PTH121, PTH123  (pathlib is slow to import)
+# ruff: noqa: PTH105, PTH108, PTH112, PTH116, PTH118, PTH121, PTH123, PTH208  (pathlib is slow to import)
 
 from __future__ import annotations
 
@@ -40,6 +41,8 @@ DATA = "data"
 
 STARTED = b"started\n"
 """The supervisor's first report: the server was launched, and any older server is gone. A `Failure` may follow."""
+DISK_FULL = "its disk is full"
+"""The reason of a `Failure` that passes once the disk has room."""
 
 IDLE_S = 10.0
 """Seconds without a user after which the server is stopped."""
@@ -170,9 +173,25 @@ def log_tail(path: str, offset: int) -> str:
     return "\n".join((warnings or lines)[-6:])
 
 
+def exited_for_its_disk(home: str, log_offset: int) -> bool:
+    """Return whether the disk is why a server has exited. One that syncs does so at the first write that fails.
+
+    It logs that, unless the disk has no room for the line either.
+    """
+    with suppress(OSError):  # the folder was removed
+        if _free_bytes(os.path.join(home, DATA)) < _SPARE_BYTES:
+            return True
+    return "AOF fsync policy is 'always'" in log_tail(os.path.join(home, SERVER_LOG), log_offset)
+
+
+def _free_bytes(path: str) -> int:
+    disk = os.statvfs(path)
+    return disk.f_bavail * disk.f_frsize
+
+
 def rotate_log(log: str) -> None:
     """Rotate a long log, keeping one old copy. The server reopens its log for every line."""
-    if _size(log) > LOG_LIMIT:
+    if file_size(log) > LOG_LIMIT:
         os.replace(log, log + ".1")
 
 
@@ -209,7 +228,7 @@ def _wake_only(number: int, frame: FrameType | None) -> None:
     """Do nothing: the signal only needs to write to the wakeup pipe."""
 
 
-def _size(path: str) -> int:
+def file_size(path: str) -> int:
     try:
         return os.stat(path).st_size
     except OSError:
@@ -333,6 +352,15 @@ class ServerSupervisor:
             return f"{error.strerror}: {error.filename or self._home}"
 
     def _start_or_explain(self) -> str:
+        data = self._path(DATA)
+        # A server that dies while it rewrites its append-only file leaves a copy of its data. An old server that still
+        # runs only loses that rewrite. Delete the copies first, since they may be what fills the disk.
+        for name in os.listdir(data):
+            if name.startswith("temp-rewriteaof-"):
+                with suppress(FileNotFoundError):
+                    os.unlink(os.path.join(data, name))
+        if _free_bytes(data) < _SPARE_BYTES:
+            return DISK_FULL
         write_atomically(self._path(SUPERVISOR_PID), f"{os.getpid()}\n{os.uname().nodename}\n")
         self._users_fd = os.open(self._path(USERS_LOCK), os.O_RDWR | os.O_CREAT, 0o600)
         server_fd = os.open(self._path(SERVER_LOCK), os.O_RDWR | os.O_CREAT, 0o600)
@@ -340,7 +368,7 @@ class ServerSupervisor:
             pid = read_pid(self._path(SERVER_PID))
             return f"an older server (pid {pid or 'unknown'}) still holds the folder; stop it and try again"
         rotate_log(self._path(SERVER_LOG))
-        self._log_offset = _size(self._path(SERVER_LOG))
+        self._log_offset = file_size(self._path(SERVER_LOG))
         if os.path.lexists(self._socket):
             os.unlink(self._socket)  # the socket is stale, since we hold the server lock
         self._server_pid = self._launch(server_fd)
@@ -455,10 +483,10 @@ class ServerSupervisor:
         """
         try:
             unwritten = _unwritten_bytes(self._socket)
-            disk = os.statvfs(os.path.join(self._path(DATA), "appendonlydir"))
+            free = _free_bytes(os.path.join(self._path(DATA), "appendonlydir"))
         except (OSError, ValueError):  # the server doesn't answer, or the user has deleted its data
             return False
-        is_waiting = unwritten > 0 and disk.f_bavail * disk.f_frsize < unwritten + _SPARE_BYTES
+        is_waiting = unwritten > 0 and free < unwritten + _SPARE_BYTES
         if is_waiting and not self._has_logged_full_disk:
             self._log("the disk is full, so the idle server will keep running until it has room for its last writes")
         self._has_logged_full_disk = is_waiting
@@ -497,6 +525,8 @@ class ServerSupervisor:
         manner = f"was killed by signal {-code}" if code < 0 else f"exited with status {code}"
         log = log_tail(self._path(SERVER_LOG), self._log_offset)
         failure = Failure(f"the server {manner}", is_fatal=code > 0, code=code, log=log)
+        if code > 0 and exited_for_its_disk(self._home, self._log_offset):
+            failure = Failure(DISK_FULL, is_fatal=True, log=log)
         self._log(str(failure))
         self._report(failure.encode())
         return failure

@@ -8,13 +8,16 @@ import select
 import subprocess
 import sys
 import time
+from functools import partial
 from pathlib import Path
 
+from echomq._system import system
 from echomq.protocol.errors import EmbeddedServerError
 from echomq.wire.embedded import error_messages, locks, probe, server_supervisor
 from echomq.wire.embedded.folder import Folder, find_home, is_borrowed, locate, open_folder, unusable
 from echomq.wire.embedded.server_program import find_binary
 from echomq.wire.embedded.server_supervisor import Failure
+from echomq.wire.handshake import NotReadyError
 from echomq.wire.module_file import find_module
 from echomq.wire.url import Target
 
@@ -31,12 +34,13 @@ logger = logging.getLogger("echomq")
 class EmbeddedSource:
     """The server in a folder, shared by all processes that use that folder.
 
-    `durable` requests an fsync on every write instead of once a second. `start_s` is how long a starting server may
-    be silent. Thread-safe; a forked child takes its own lock on the server.
+    `durable` says whether a server that this source starts syncs every write, instead of once a second. Only True also
+    changes a running server, since its other users may rely on the sync. `start_s` is how long a starting server may be
+    silent. Thread-safe; a forked child takes its own lock on the server.
     """
 
     def __init__(
-        self, home: str | os.PathLike[str] | None = None, *, durable: bool = False, start_s: float = START_S
+        self, home: str | os.PathLike[str] | None = None, *, durable: bool | None = None, start_s: float = START_S
     ) -> None:
         self.home = find_home(home)
         self.borrowed = home is None and is_borrowed(self.home)
@@ -58,11 +62,20 @@ class EmbeddedSource:
         folder = open_folder(self.home)
         locks.hold(folder, self._holder, deadline=time.monotonic() + self._start_s)
         _ensure_running(folder, durable=self.durable, start_s=self._start_s)
-        return Target(path=folder.socket)
+        log_offset = server_supervisor.file_size(str(folder.server_log))
+        return Target(path=folder.socket, internal_why_closed=partial(error_messages.why_closed, folder, log_offset))
 
     def release(self) -> None:
         """Stop using the server. It shuts down by itself once it has no users."""
         locks.drop(locate(self.home), self._holder)
+
+
+def syncs(durable: bool | None) -> bool:
+    """Return whether a new server has each write on disk before it confirms it.
+
+    On macOS that isn't the default, because the server syncs there with F_FULLFSYNC, which takes tens of milliseconds.
+    """
+    return system.NAME != "darwin" if durable is None else durable
 
 
 def idle_s() -> float:
@@ -79,13 +92,13 @@ def idle_s() -> float:
     return seconds
 
 
-def _ensure_running(folder: Folder, *, durable: bool, start_s: float) -> None:
+def _ensure_running(folder: Folder, *, durable: bool | None, start_s: float) -> None:
     """Wait until the server responds. The caller must hold the users' lock, which keeps it running.
 
     The process that gets the start lock passes it to a new supervisor. All others just wait for the socket. They
     wait for as long as the server is loading, since a server that loses its users is stopped and must load again.
     """
-    start = _Startup(folder, durable=durable)
+    start = _Startup(folder, durable=syncs(durable))
     pause = 0.001
     logged_at = responded_at = time.monotonic()
     try:
@@ -149,6 +162,8 @@ class _Startup:
         elif report.ended_within(pause_s):
             self._failures += 1
             failure = report.failure()
+            if failure.reason.startswith(server_supervisor.DISK_FULL):  # an outage, which calls and workers wait out
+                raise NotReadyError(error_messages.not_started(self._folder, report.binary, failure))
             if self._module is not None and (error_messages.blames_module(failure) or self._failures >= _TRIES):
                 logger.warning(
                     "embedded server: %s", error_messages.without_module(report.binary, self._module, failure)
@@ -254,7 +269,7 @@ def _python() -> str:
 def _make_durable(folder: Folder) -> None:
     """Make the running server fsync after every write.
 
-    Another process may have started the server with the default of one fsync per second.
+    Another process may have started the server with one fsync per second.
     """
     answer: object
     try:

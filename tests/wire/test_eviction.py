@@ -1,0 +1,104 @@
+"""An app refuses a server that evicts waiting jobs. Workers and commands only warn, so that it can be emptied."""
+
+import asyncio
+
+import pytest
+
+from echomq import EchoMQ, InvalidInputError, Worker, connect
+from echomq.errors import ConnectError
+from support.subprocesses import cli
+
+EVICTING = ("--maxmemory", "50mb", "--maxmemory-policy", "allkeys-lru")
+REFUSAL = r"maxmemory-policy allkeys-lru.*noeviction.*\?eviction=allow"
+
+TASKS = """
+from echomq import EchoMQ
+mq = EchoMQ()
+mq.queue("default").info()  # an app may use its server while it is imported
+
+@mq.job(name="second")
+def second(): print("second has run")
+
+@mq.job(name="first", process=True, max_attempts=1)
+def first(): second.enqueue()
+"""
+
+
+@pytest.fixture
+def evicting(start_server):
+    return start_server(aof=True, options=EVICTING)
+
+
+def job_on(url):
+    return EchoMQ(url, queues=list("abcd")).job(name="first")(lambda: None)
+
+
+def test_every_way_to_send_is_refused_until_the_policy_is_changed(evicting):
+    work = job_on(evicting.url)
+    sends = (work.enqueue, lambda: asyncio.run(work.aenqueue()), lambda: work.mq.enqueue_many([work.s()]))
+    for send in (*sends, lambda: connect(evicting.url)):
+        with pytest.raises(ConnectError, match=REFUSAL):
+            send()
+    with evicting.client() as client, work.mq:
+        client.execute("CONFIG", "SET", "maxmemory-policy", "noeviction")
+        assert work.enqueue().state() == "pending"
+
+
+def test_allowance_in_a_url_holds_only_for_that_url(evicting, caplog):
+    for _ in range(2):
+        connect(f"{evicting.url}?eviction=allow").close()
+    assert caplog.text.count("so jobs can vanish") == 1
+    with pytest.raises(ConnectError, match=REFUSAL):
+        connect(evicting.url)
+
+
+@pytest.mark.parametrize("value", ["yes", "", "refuse"])
+def test_other_values_of_the_option_are_refused(value):
+    with pytest.raises(InvalidInputError, match="eviction=allow"):
+        EchoMQ(f"valkey://localhost:1?eviction={value}")
+
+
+@pytest.mark.parametrize(
+    ("limit", "policy", "lost"),
+    [("50mb", "volatile-lru", "results and deduplication keys"), ("0", "allkeys-lru", "jobs")],
+)
+def test_server_that_cannot_evict_a_waiting_job_gets_only_a_warning(start_server, caplog, limit, policy, lost):
+    connect(start_server(aof=True, options=["--maxmemory", limit, "--maxmemory-policy", policy]).url).close()
+    assert f"({policy}), so {lost} can vanish" in caplog.text
+
+
+def test_worker_and_its_jobs_may_use_the_server_while_it_runs(evicting, caplog):
+    with job_on(f"{evicting.url}?eviction=allow").mq as sender, EchoMQ(evicting.url) as mq:
+        job = sender.jobs["first"].enqueue()
+        second = mq.job(name="second")(lambda: None)
+        mq.job(name="first", max_attempts=1)(lambda: second.enqueue().id)
+        Worker(mq, burst=True).run()
+        assert sender.handle(job.get(0)).state() == "completed"
+    with pytest.raises(ConnectError, match=REFUSAL):
+        connect(evicting.url)
+
+
+def test_command_warns_of_eviction_but_of_no_other_setting(evicting, start_server):
+    done = cli("queues", "--url", evicting.url)
+    assert (done.returncode, "so jobs can vanish" in done.stderr) == (0, True)
+    assert cli("queues", "--url", start_server().url).stderr == ""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [(), ("--processes", "2"), ("--preload",)], ids=str)
+def test_every_process_of_a_worker_may_use_the_server(evicting, tmp_path, options):
+    (tmp_path / "tasks.py").write_text(TASKS)
+    with job_on(f"{evicting.url}?eviction=allow").mq as sender:
+        sender.jobs["first"].enqueue()
+    done = cli("worker", "tasks:mq", "--burst", *options, folder=tmp_path, ECHOMQ_URL=evicting.url)
+    assert (done.returncode, "second has run" in done.stdout) == (0, True), done.stderr
+
+
+@pytest.mark.slow
+def test_cluster_that_evicts_is_refused(start_cluster):
+    cluster = start_cluster(options=EVICTING)
+    with pytest.raises(ConnectError, match=REFUSAL):
+        job_on(cluster.url).enqueue()
+    with job_on(f"{cluster.url}?eviction=allow").mq as mq:
+        jobs = [mq.jobs["first"].options(queue=queue).enqueue() for queue in "abcd"]
+        assert {job.state() for job in jobs} == {"pending"}
