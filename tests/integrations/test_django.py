@@ -508,3 +508,14 @@ refused(lambda: outbox.add(connection, mq.remote("job").s()))
     done = in_project("-c", program, MORE_SETTINGS=WITH_OUTBOX)
     wanted = ["may still be rolled back", "AUTOCOMMIT", "not with mysql", 'set "outbox": True']
     assert all(text in line for text, line in zip(wanted, done.stdout.splitlines(), strict=True)), done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("engine", "is_refused"), [("postgresql", True), ("sqlite3", False)])
+def test_outbox_on_another_host_refuses_a_server_that_nobody_asked_for(engine: str, is_refused: bool) -> None:
+    database = {"ENGINE": f"django.db.backends.{engine}", "NAME": "shop", "HOST": "127.0.0.2"}  # as another host
+    settings = f'{WITH_OUTBOX}; del TASKS["default"]["OPTIONS"]["url"]'
+    program = "from django import db, setup; setup(); from echomq.django import mq, outbox\n"
+    program += "outbox.add(db.connection, mq.remote('job').s())"
+    done = in_project("-c", program, MORE_SETTINGS=settings, DATABASE=json.dumps(database))
+    assert ("is on 127.0.0.2" if is_refused else "no such table") in done.stderr

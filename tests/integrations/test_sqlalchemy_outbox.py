@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import sqlite3
+import sys
 from collections.abc import AsyncGenerator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing, contextmanager
@@ -24,7 +25,7 @@ from echomq.outbox import Outbox, metadata
 from echomq.wire import in_sync, in_sync_pipeline, replication
 from support.apps import ahead, burst
 from support.deployments.cluster import ClusterServers
-from support.postgres import Database
+from support.postgres import Database, Postgres
 from support.proxy import Proxy
 from support.replica_scenes import frozen, wait_for_offsets
 from support.servers import Server, wait_until
@@ -391,24 +392,91 @@ def test_add_uses_the_session_bind_for_the_outbox_database(
     assert warned(caplog)
 
 
-def test_ambiguous_session_binds_still_work_but_log_warnings(
-    lite: Shop, engines: Callable[..., sa.Engine], tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    other, second = engines(f"sqlite:///{tmp_path}/other"), engines(lite.engine.url)
+def test_several_binds_for_the_outbox_database_are_refused_until_one_is_chosen(lite: Shop, engines) -> None:
+    second = engines(lite.engine.url)
+    with Session(lite.engine, binds={Base: second}) as session, session.begin():
+        for method, argument in ((lite.outbox.add, lite.mail.s("ada")), (lite.outbox.once, "paid")):
+            with pytest.raises(InvalidInputError, match="several binds"):
+                method(session, argument)
+    with Session(lite.engine, binds={Base: second, metadata.tables["echomq_outbox"]: second}) as session:
+        job = lite.outbox.add(session, lite.mail.s("ada"))
+        assert lite.outbox.once(session, "paid")
+        session.commit()
+    assert job.state() is State.PENDING
+
+
+def test_once_keeps_its_keys_in_the_default_database_of_the_session(lite: Shop, engines, tmp_path, caplog) -> None:
+    other, third = engines(f"sqlite:///{tmp_path}/other"), engines(f"sqlite:///{tmp_path}/third")
     metadata.create_all(other)
-
-    def add(session: Session) -> State:
-        with session, session.begin():
-            job = lite.outbox.add(session, lite.mail.s("ada"))
-        return job.state()
-
-    assert add(Session(lite.engine, binds={Base: second, metadata.tables["echomq_outbox"]: second})) is State.PENDING
-    assert warned(caplog)
-    assert [add(Session(lite.engine, binds={Base: second})), add(Session(other))] == [State.PENDING] * 2
-    for binds, is_new in (({}, True), ({Base: lite.engine}, False)):
+    for binds, is_new in (({}, True), ({Base: third}, False), ({Base: lite.engine}, False)):
         with Session(other, binds=binds) as session, session.begin():
             assert lite.outbox.once(session, "paid") is is_new
-    assert warned(caplog, "several binds", "a different database", "once() writes to the session's default database")
+    assert warned(caplog, "once() writes to the session's default database")
+
+
+def add_and_commit(outbox: Outbox, bind: sa.Engine, call: Any) -> Job[Any]:
+    with Session(bind) as session, session.begin():
+        return outbox.add(session, call)
+
+
+def test_session_in_another_database_is_refused_except_in_a_test(shop: Shop, engines, server, tmp_path, request):
+    is_sqlite = shop.engine.dialect.name == "sqlite"
+    other = engines(
+        f"sqlite:///{tmp_path}/other"
+        if is_sqlite
+        else request.getfixturevalue("postgres").postgres.create_database().url
+    )
+    metadata.create_all(other)
+    for _ in range(2):
+        with pytest.raises(InvalidInputError, match="another database"):
+            add_and_commit(shop.outbox, other, shop.mail.s("ada"))
+    with shop.mq.testing(server.url):
+        assert add_and_commit(shop.outbox, other, shop.mail.s("ada")).state() is State.PENDING
+    with shop.mq.eager():
+        assert add_and_commit(shop.outbox, other, shop.mail.s("ada")).get(0) == "ada"
+
+
+@pytest.mark.extra
+def test_database_of_the_same_name_on_another_server_is_refused(mq, postgres: Database, engines) -> None:
+    with Postgres() as second, opened(mq, Database(second, "postgres").url) as shop:
+        other = engines(Database(postgres.postgres, "postgres").url)
+        with pytest.raises(InvalidInputError, match="another database"):
+            add_and_commit(shop.outbox, other, shop.mail.s("ada"))
+
+
+def another_address(url: str, tmp_path: Path) -> str:
+    """Return a URL that leads to the same database by another way, as a pooler's does."""
+    if url.startswith("sqlite"):
+        return url.replace(":///", ":///file:") + "?uri=true"
+    start, _, folder = url.partition("?host=")
+    (tmp_path / "link").symlink_to(folder)
+    return f"{start}?host={tmp_path}/link"
+
+
+def test_another_address_of_the_same_database_is_accepted_and_checked_once(shop: Shop, url, engines, tmp_path, caplog):
+    other, connects = engines(another_address(url, tmp_path)), []
+    sa.event.listen(shop.engine, "do_connect", lambda *_: connects.append(1))
+    with shop.engine.connect():  # its pool is exhausted
+        assert [add_and_commit(shop.outbox, other, shop.mail.s("ada")).state() for _ in range(2)] == [State.PENDING] * 2
+    assert (len(connects), warned(caplog)) == (1, True)
+
+
+async def test_database_is_checked_also_through_an_async_engine(lite: Shop, engines, tmp_path, caplog) -> None:
+    same, other = another_address(str(lite.engine.url), tmp_path), f"sqlite:///{tmp_path}/other"
+    async with async_engine(str(lite.engine.url)) as engine, async_engine(other) as async_other:
+        outbox = Outbox(lite.mq, engine)
+        job = await asyncio.to_thread(add_and_commit, outbox, engines(same), lite.mail.s("ada"))
+        assert await job.astate() is State.PENDING
+        async with AsyncSession(async_other) as session:
+            with pytest.raises(InvalidInputError, match="another database"):
+                await outbox.aadd(session, lite.mail.s("ada"))
+    assert warned(caplog)
+
+
+def test_sender_that_cannot_reach_the_outbox_engine_is_accepted(lite: Shop, engines, tmp_path, caplog) -> None:
+    outbox = Outbox(lite.mq, engines(f"sqlite:///{tmp_path}/only/for/workers"))
+    assert [add_and_commit(outbox, lite.engine, lite.mail.s("ada")).state() for _ in range(2)] == [State.PENDING] * 2
+    assert warned(caplog, "could not check")
 
 
 # Schemas
@@ -448,26 +516,27 @@ def test_tenant_schema_map_applies_to_once_keys_but_not_to_outbox_rows(
     assert warned(caplog)
 
 
-def test_job_is_sent_with_a_warning_if_only_the_tenant_schema_has_the_outbox_table(
-    tenants: Shop, caplog: pytest.LogCaptureFixture
-) -> None:
-    metadata.create_all(tenants.engine.execution_options(**in_schema("acme")))
+def test_table_that_is_only_in_the_tenant_schema_is_refused_until_workers_have_one(tenants: Shop) -> None:
+    acme = tenants.engine.execution_options(**in_schema("acme"))
+    metadata.create_all(acme)
     metadata.drop_all(tenants.engine.execution_options(**in_schema(tenants.engine.dialect.default_schema_name)))
-    with Session(tenants.engine) as session, session.begin():
-        session.connection(execution_options=in_schema("acme"))
-        job = tenants.outbox.add(session, tenants.mail.s("ada"))
-    assert job.state() is State.PENDING
-    assert warned(caplog, "schema_translate_map")
+    if tenants.engine.dialect.name == "sqlite":  # which looks for a table in all attached files
+        metadata.drop_all(acme)
+    with pytest.raises(InvalidInputError, match="create_tables"):
+        add_and_commit(tenants.outbox, acme, tenants.mail.s("ada"))
+    tenants.outbox.create_tables()
+    assert add_and_commit(tenants.outbox, acme, tenants.mail.s("ada")).state() is State.PENDING
 
 
 @pytest.mark.parametrize("command", ["set local", "set"])
-def test_search_path_that_shadows_the_outbox_table_logs_one_warning(
-    mq: EchoMQ, postgres: Database, command: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    def add(outbox: Outbox) -> State:
+def test_search_path_that_shadows_the_outbox_table_is_refused(mq: EchoMQ, postgres: Database, command: str) -> None:
+    def add(outbox: Outbox) -> State | str:
         with Session(shop.engine) as session, session.begin():
             session.execute(sa.text(f"{command} search_path = acme, public"))
-            job = outbox.add(session, shop.mail.s("ada"))
+            try:
+                job = outbox.add(session, shop.mail.s("ada"))
+            except InvalidInputError as error:
+                return str(error)  # and commit, which must leave no row
         return job.state()
 
     with opened(mq, postgres.url) as shop:
@@ -475,33 +544,48 @@ def test_search_path_that_shadows_the_outbox_table_logs_one_warning(
         assert add(shop.outbox) is State.PENDING
         shop.sql("create table acme.echomq_outbox (like public.echomq_outbox)")
         assert add(Outbox(mq, shop.engine.execution_options(**in_schema("public")))) is State.PENDING
-        assert warned(caplog)
-        assert [add(shop.outbox), add(shop.outbox)] == [State.PENDING] * 2
-        assert warned(caplog, "search_path")
+        assert "search_path" in add(shop.outbox)
+        shop.sql("drop table public.echomq_outbox")
+        assert "search_path" in add(shop.outbox)
+        assert shop.sql("select id from acme.echomq_outbox") == []
+
+
+def test_table_further_down_the_search_path_of_workers_is_accepted(mq: EchoMQ, postgres: Database, engines, caplog):
+    with opened(mq, postgres.url) as shop:
+        shop.sql("create schema app")
+        outbox = Outbox(mq, engines(postgres.url, connect_args={"options": "-c search_path=app,public"}))
+        assert add_and_commit(outbox, shop.engine, shop.mail.s("ada")).state() is State.PENDING
+    assert warned(caplog)
 
 
 # Transactions that are not what they seem
 
 
-def test_autocommit_session_logs_a_warning_however_it_is_configured(
-    shop: Shop, url: str, engines: Callable[..., sa.Engine], caplog: pytest.LogCaptureFixture
-) -> None:
+def test_autocommit_session_is_refused_however_it_is_configured(shop: Shop, url: str, engines) -> None:
+    in_driver = [{"isolation_level": None}] if "sqlite" in url else []
+    in_driver += [{"autocommit": True}] if "sqlite" not in url or sys.version_info >= (3, 12) else []
     for engine in (
         engines(url, isolation_level="AUTOCOMMIT"),
         shop.engine.execution_options(isolation_level="AUTOCOMMIT"),
-        engines(url, connect_args={"isolation_level": None} if "sqlite" in url else {"autocommit": True}),
+        *(engines(url, connect_args=arguments) for arguments in in_driver),
     ):
-        caplog.clear()
         outbox = Outbox(shop.mq, engine)
         with Session(shop.engine) as session, session.begin():  # the outbox's own engine may have it
             outbox.add(session, shop.mail.s("ada"))
             session.info.clear()
-        assert (outbox.flush(), warned(caplog)) == (1, True)
-        with Session(engine) as session:
-            job = outbox.add(session, shop.mail.s("ada"))
-            assert warned(caplog, "AUTOCOMMIT")
-            assert Outbox(shop.mq, engine).once(session, job.id)
-        assert (job.state(), warned(caplog, "AUTOCOMMIT", "AUTOCOMMIT")) == (State.PENDING, True)
+        assert outbox.flush() == 1
+        for method, argument in ((outbox.add, shop.mail.s("ada")), (outbox.once, "paid")):
+            with Session(engine) as session, pytest.raises(InvalidInputError, match="AUTOCOMMIT"):
+                method(session, argument)
+        assert (shop.rows(), shop.sql("select key from echomq_once")) == (set(), [])
+
+
+async def test_async_autocommit_session_is_refused(shop: Shop, url: str) -> None:
+    async with async_engine(url) as engine, AsyncSession(engine.execution_options(isolation_level="AUTOCOMMIT")) as db:
+        for method, argument in ((shop.outbox.aadd, shop.mail.s("ada")), (shop.outbox.aonce, "paid")):
+            with pytest.raises(InvalidInputError, match="AUTOCOMMIT"):
+                await method(db, argument)
+    assert (shop.rows(), shop.sql("select key from echomq_once")) == (set(), [])
 
 
 @pytest.mark.parametrize("method", ["add", "once"])

@@ -5,8 +5,9 @@ This module uses raw SQL, because saving a model would send signals, whose recei
 
 from __future__ import annotations
 
-import re
+import os
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
@@ -39,13 +40,10 @@ R = TypeVar("R")
 _INSERT: Final = "INSERT INTO echomq_outbox (id, call, added_at) VALUES (%s, %s, %s)"
 _INSERT_KEY: Final = "INSERT INTO echomq_once (key, added_at) VALUES (%s, %s)"
 _IF_NEW: Final = " ON CONFLICT DO NOTHING"
-_DEFAULT_SEARCH_PATH: Final = (
-    "SELECT replace(reset_val, '$user', current_user) FROM pg_settings WHERE name = 'search_path'"
-)
 
 _SEARCH_PATH: Final = (
-    "search_path was changed, so a job was written to a table that workers may not read: keep echomq_outbox only in "
-    "the schema that new connections use (with django-tenants, list the app in SHARED_APPS)"
+    "the search_path leads to an echomq_outbox that workers don't read: keep that table only in the schema that new "
+    "connections use (with django-tenants, list echomq.django in SHARED_APPS and not in TENANT_APPS)"
 )
 _MANUAL: Final = (
     "after set_autocommit(False), jobs may wait for a worker to send them, and flush() or a savepoint on SQLite can "
@@ -97,25 +95,29 @@ class _Added:
     is_sent: bool = False
 
 
-_relay: Final = Relay(mq)
+def _database_host() -> str | None:
+    database = connections.settings[DEFAULT_DB_ALIAS]
+    return None if "sqlite" in database["ENGINE"] else database["HOST"] or os.environ.get("PGHOST")
+
+
+_relay: Final = Relay(mq, _database_host())
 _rows: Final = _Rows()
 _last_added: Final = WeakKeyDictionary[BaseDatabaseWrapper, _Added]()
-_checked_schemas: Final = {"public"}
 
 
 def add(connection: BaseDatabaseWrapper, call: CallOrFlow[R]) -> Job[R]:
     """Write a job in the default database's transaction, and send it after the commit.
 
     The job is `absent` until it is sent. Its `after` and `expires` count from now, and its result is kept for at least
-    an hour. A flow's handle is that of its last job. Raises `InvalidInputError` for a debounce or `replace`, and
-    `ImproperlyConfigured` unless the backend has the option `"outbox": True`.
+    an hour. A flow's handle is that of its last job. Raises `InvalidInputError` for a debounce or `replace`, or if no
+    worker would find the row, and `ImproperlyConfigured` unless the backend has the option `"outbox": True`.
     """
     _check_is_on()
     db = _database("add", connection)
     if db.alias != DEFAULT_DB_ALIAS:
         raise InvalidInputError(f"the outbox must use the default database, which workers read, not {db.alias!r}")
     job, text, is_new = _relay.row_of(call)
-    _write(db, _INSERT if is_new else _INSERT + _IF_NEW, job.id, text, _now(db))
+    _write(db, _INSERT if is_new else _INSERT + _IF_NEW, job.id, text)
     # With manual transaction management, `on_commit` callbacks don't run, so leave the job in the outbox.
     if _warn_if_manual(db) and not db.in_atomic_block:
         return job
@@ -185,18 +187,25 @@ def _check_is_on() -> None:
         )
 
 
-def _write(db: BaseDatabaseWrapper, insert: str, *values: Any) -> None:
-    """Insert a row, and warn if it went to a schema that is not on the search_path of a new connection."""
+def _write(db: BaseDatabaseWrapper, insert: str, job_id: str, text: str) -> None:
+    """Insert a row. If it went to another schema than a new connection would read, take it back and raise."""
+    values: list[Any] = [job_id, text, _now(db)]
     if db.vendor != "postgresql":
         _execute(db, insert, *values)
         return
     with transaction.mark_for_rollback_on_error(db.alias), db.cursor() as cursor:
         cursor.execute(f"{insert} RETURNING {SCHEMA_OF_TABLE}", values)
-        for schema in {found for (found,) in cursor.fetchall()} - _checked_schemas:
-            cursor.execute(_DEFAULT_SEARCH_PATH)
-            if schema not in re.split(r'[", ]+', cursor.fetchone()[0]):
-                _relay.warn(_SEARCH_PATH)
-            _checked_schemas.add(schema)
+        (schema,) = cursor.fetchone() or ("public",)
+    if schema != "public" and _relay.checks.differs_for_workers(schema, lambda: schema, _schema_of_new_connection):
+        _rows.delete([job_id])
+        raise InvalidInputError(_SEARCH_PATH)
+
+
+def _schema_of_new_connection() -> object:
+    """Return the schema in which a new thread's connection finds the outbox table, or None."""
+    with closing(connections[DEFAULT_DB_ALIAS]) as db, db.cursor() as cursor:
+        cursor.execute(f"SELECT {SCHEMA_OF_TABLE}")
+        return cursor.fetchone()[0]
 
 
 def _warn_if_manual(db: BaseDatabaseWrapper) -> bool:

@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+import asyncio
+import os
+from collections.abc import Callable, Generator
 from contextlib import contextmanager, nullcontext
-from typing import Any
+from typing import Any, Final, TypeVar
 
 import sqlalchemy as sa
+from sqlalchemy import util
 from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm import Session
 
+T = TypeVar("T")
 Bind = sa.Engine | sa.Connection
+
+_DATABASE_QUERIES: Final = {
+    "postgresql": "SELECT current_database(), pg_postmaster_start_time()",
+    "sqlite": "SELECT file FROM pragma_database_list WHERE name = 'main'",
+}
 
 
 def binds_for(session: Session, insert: sa.Insert) -> list[Bind]:
@@ -67,6 +76,53 @@ def autocommits(db: sa.Connection) -> bool:
     if db.dialect.name == "sqlite":
         return not getattr(db.connection.driver_connection, "in_transaction", True)
     return bool(getattr(db.connection.dbapi_connection, "autocommit", False))
+
+
+def would_autocommit(db: sa.Connection, table: sa.Table, options: dict[str, Any]) -> bool:
+    """Return whether the next write to `table` would be committed at once. SQLite's driver may yet begin for it."""
+    if db.dialect.name == "sqlite" and autocommits(db):
+        driver: Any = db.connection.driver_connection
+        if not db.dialect.is_async:
+            return driver.isolation_level is None or getattr(driver, "autocommit", None) is True
+        db.execute(table.delete().where(sa.false()), execution_options=options)  # aiosqlite hides its `autocommit`
+    return autocommits(db)
+
+
+def host_of(url: sa.URL) -> str | None:
+    """Return the host or the socket's folder of a PostgreSQL database, wherever the driver would take it from."""
+    if url.get_backend_name() != "postgresql":
+        return None
+    return url.host or next(iter(url.normalized_query.get("host", ())), None) or os.environ.get("PGHOST")
+
+
+def address_of(url: sa.URL) -> object:
+    """Return the parts of a URL that choose the database."""
+    if url.get_backend_name() == "sqlite":
+        return os.path.realpath(url.database or "")
+    return host_of(url), url.port, url.database
+
+
+def database_of(db: sa.Connection) -> object:
+    """Return a value that tells a database from all others, whichever pooler or path has led to it."""
+    query = _DATABASE_QUERIES.get(db.dialect.name)
+    return query and db.exec_driver_sql(query).all()
+
+
+def on_new_connection(engine: sa.Engine, ask: Callable[[sa.Connection], T]) -> T:
+    """Call `ask` on a connection outside the engine's pool, which may be exhausted or belong to another event loop.
+
+    No event loop may be running in this thread.
+    """
+
+    def connect_and_ask() -> T:
+        pool = engine.pool.recreate()
+        try:
+            with sa.Connection(engine, pool.connect()) as db:
+                return ask(db)
+        finally:
+            pool.dispose()
+
+    return asyncio.run(util.greenlet_spawn(connect_and_ask)) if engine.dialect.is_async else connect_and_ask()
 
 
 def shares_open_transaction(pool: sa.Pool) -> bool:

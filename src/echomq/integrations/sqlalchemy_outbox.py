@@ -37,12 +37,17 @@ from echomq.integrations.outbox_relay import (
 )
 from echomq.integrations.sqlalchemy_connections import (
     Bind,
+    address_of,
     autocommits,
     binds_for,
+    database_of,
     empty_pool,
+    host_of,
     nearest,
+    on_new_connection,
     reading_committed,
     shares_open_transaction,
+    would_autocommit,
 )
 from echomq.protocol.limits import MAX_ONCE_KEY
 
@@ -65,24 +70,29 @@ _ONCE: Final = sa.Table(
     sa.Column("added_at", sa.DateTime(timezone=True), nullable=False, index=True),
 )
 _INSERT: Final = _OUTBOX.insert()
-_SCHEMAS: Final = sa.literal_column(SCHEMA_OF_TABLE, sa.Text), sa.func.current_schema()
+_SCHEMA: Final = sa.literal_column(SCHEMA_OF_TABLE, sa.Text)
 _CREATE_LOCK: Final = int.from_bytes(b"echomq")
 _WRITTEN_CONNECTIONS_KEY: Final = f"{__name__} connections"
 
 _CHOOSE_BIND_HINT: Final = 'choose the database with binds={echomq.outbox.metadata.tables["echomq_outbox"]: engine}'
 _AUTOCOMMIT: Final = (
-    "the connection uses AUTOCOMMIT, so a rollback will not undo an added job or a once() key: turn AUTOCOMMIT off"
+    "the session uses AUTOCOMMIT, so a rollback could not undo an added job or a once() key: turn AUTOCOMMIT off"
 )
 _SAVEPOINT: Final = (
     "SQLite committed a job or a once() key when its savepoint was released, because the driver sent no BEGIN: set "
     'connect_args={"autocommit": False}, or before Python 3.12 send BEGIN in the engine\'s "begin" event'
 )
+_OTHER_DATABASE: Final = (
+    "the session uses another database than the outbox's engine, so workers would not find the job: create an Outbox "
+    f"for each database or, if the session has both, {_CHOOSE_BIND_HINT}"
+)
 _NO_TABLE: Final = (
-    "workers will not find jobs added under a schema_translate_map until you call the outbox's create_tables()"
+    "echomq_outbox is not in the schema of the outbox's engine, so workers would not find the job, whatever the "
+    "session's schema_translate_map: call the outbox's create_tables()"
 )
 _SEARCH_PATH: Final = (
-    "search_path was changed, so a job was written to a table that workers may not read: drop that schema's "
-    'echomq_outbox, or create the outbox with engine.execution_options(schema_translate_map={None: "public"})'
+    "the session's search_path leads to an echomq_outbox that workers don't read: drop that table and call "
+    'create_tables(), or create the outbox with engine.execution_options(schema_translate_map={None: "public"})'
 )
 _SHARED_CONNECTION: Final = (
     "the outbox cannot send its jobs while a transaction is open on the shared connection of a StaticPool or "
@@ -111,7 +121,7 @@ class Outbox:
         self._mq = mq
         self._engine = engine.sync_engine if isinstance(engine, AsyncEngine) else engine
         on_preload(self._engine, empty_pool)
-        self._relay = Relay(mq)
+        self._relay = Relay(mq, host_of(engine.url))
         schemas: dict[str | None, str | None] = engine.get_execution_options().get("schema_translate_map") or {}
         self._schema = schemas.get(None)
         self._has_table = False
@@ -123,15 +133,17 @@ class Outbox:
         """Write a job in the session's transaction, and send it after the commit: `outbox.add(session, send.s("ada"))`.
 
         The job is `absent` until it is sent. Its `after` and `expires` count from now, and its result is kept for at
-        least an hour. A flow's handle is that of its last job. Raises `InvalidInputError` for a debounce or `replace`.
+        least an hour. A flow's handle is that of its last job. Raises `InvalidInputError` for a debounce or `replace`,
+        and for a session whose rollback would keep the row, or whose rows no worker would find.
         """
         session = _blocking_session("add", session)
         job, text, is_new = self._relay.row_of(call)
         bind = self._bind_among(binds_for(session, _INSERT))
         db = _connection(session, bind)
+        self._check_database(db)
+        self._check_autocommit(session, db, _OUTBOX, self._schema)
         row = {"id": job.id, "call": text, "added_at": datetime.now(UTC)}
         schema = self._write(db, _INSERT if is_new else _insert_if_new(db, _OUTBOX), row)
-        self._check_autocommit(session, db)
         session.info.setdefault(__name__, {}).setdefault((self._send_committed, bind, schema), []).append(job)
         return job
 
@@ -143,7 +155,8 @@ class Outbox:
         """Record `key` in the session's transaction. Return False if a committed transaction has recorded it already.
 
         If another open transaction has recorded the same key, this waits for that transaction to end. Raises
-        `InvalidInputError` unless `key` is printable text of up to 200 characters.
+        `InvalidInputError` unless `key` is printable text of up to 200 characters, and if the key and the work would be
+        committed separately.
         """
         row = {"key": once_key(key), "added_at": datetime.now(UTC)}
         session = _blocking_session("once", session)
@@ -151,17 +164,14 @@ class Outbox:
         # Write the key to the database and schema that the session chooses. Otherwise the keys that are already
         # recorded there would be ignored.
         db = _connection(session, binds[0])
-        if binds[0] not in nearest(binds, self._engine.url):
-            if _has_table(db, _ONCE, db.schema_for_object(_ONCE)):
-                self._relay.warn(
-                    "once() writes to the session's default database, not to the outbox's database: "
-                    f"{_CHOOSE_BIND_HINT}"
-                )
-            else:
-                db = _connection(session, self._bind_among(binds))
-        is_new = db.execute(_insert_if_new(db, _ONCE).returning(_ONCE.c.key), row).first() is not None
-        self._check_autocommit(session, db)
-        return is_new
+        if binds[0] not in nearest(binds, self._engine.url) and _has_table(db, _ONCE, db.schema_for_object(_ONCE)):
+            self._relay.warn(
+                f"once() writes to the session's default database, not to the outbox's database: {_CHOOSE_BIND_HINT}"
+            )
+        else:
+            db = _connection(session, self._bind_among(binds))
+        self._check_autocommit(session, db, _ONCE, db.schema_for_object(_ONCE))
+        return db.execute(_insert_if_new(db, _ONCE).returning(_ONCE.c.key), row).first() is not None
 
     async def aonce(self, session: AsyncSession | async_scoped_session[Any], key: str) -> bool:
         """Async version of `once`."""
@@ -219,42 +229,48 @@ class Outbox:
 
     def _bind_among(self, binds: list[Bind]) -> Bind:
         bind, *equally_near = nearest(binds, self._engine.url)
-        if equally_near:
-            self._relay.warn(
-                f"a session has several binds for the outbox's database, which commit separately: {_CHOOSE_BIND_HINT}"
-            )
-        if bind.engine.url.database != self._engine.url.database and self._mq.backend.test is None:
-            self._relay.warn(
-                "a session is bound to a different database than the outbox's engine, so workers may not find its jobs"
+        if any(other.engine.url.database == bind.engine.url.database for other in equally_near):
+            raise InvalidInputError(
+                f"the session has several binds for the outbox's database, which commit separately: {_CHOOSE_BIND_HINT}"
             )
         return bind
 
-    def _write(self, db: sa.Connection, insert: sa.Insert, row: dict[str, Any]) -> str | None:
-        """Insert a row in the workers' schema, or in the session's if the table is missing. Return the schema used."""
-        schema = self._schema
-        if not self._has_table and db.schema_for_object(_OUTBOX) != schema:
-            self._has_table = _has_table(db, _OUTBOX, schema)
+    def _differs_for_workers(self, key: object, db: sa.Connection, ask: Callable[[sa.Connection], object]) -> bool:
+        theirs = partial(on_new_connection, self._engine, ask)
+        return self._relay.checks.differs_for_workers(key, partial(ask, db), theirs)
+
+    def _check_database(self, db: sa.Connection) -> None:
+        """Raise unless workers read the table that `add` would write to, apart from the session's search_path."""
+        url, own = db.engine.url, self._engine.url
+        if url != own and address_of(url) != address_of(own) and self._differs_for_workers(url, db, database_of):
+            raise InvalidInputError(_OTHER_DATABASE)
+        if not self._has_table and db.schema_for_object(_OUTBOX) != self._schema:
+            self._has_table = _has_table(db, _OUTBOX, self._schema)
             if not self._has_table:
-                schema = db.schema_for_object(_OUTBOX)
-                self._relay.warn(_NO_TABLE)
-        if schema is not None or db.dialect.name == "sqlite":
-            db.execute(insert, row, execution_options=_in_schema(schema))
-            return schema
-        usual = self._engine.dialect.default_schema_name or db.dialect.default_schema_name
-        for schema, current in db.execute(insert.returning(*_SCHEMAS), row, execution_options=_in_schema(None)).all():
-            if usual not in (schema, current):
-                self._relay.warn(_SEARCH_PATH)
+                raise InvalidInputError(_NO_TABLE)
+
+    def _write(self, db: sa.Connection, insert: sa.Insert, row: dict[str, Any]) -> str | None:
+        """Insert a row in the workers' schema, whatever the session's schema map. Return the schema used."""
+        options = _in_schema(self._schema)
+        if self._schema is not None or db.dialect.name == "sqlite":
+            db.execute(insert, row, execution_options=options)
+            return self._schema
+        schema: str | None = db.scalar(insert.returning(_SCHEMA), row, execution_options=options)
+        is_usual = schema in (None, self._engine.dialect.default_schema_name)
+        if not is_usual and self._differs_for_workers(schema, db, lambda each: each.scalar(sa.select(_SCHEMA))):
+            db.execute(_OUTBOX.delete().where(_OUTBOX.c.id == row["id"]), execution_options=options)
+            raise InvalidInputError(_SEARCH_PATH)
         return schema
 
-    def _check_autocommit(self, session: Session, db: sa.Connection) -> None:
-        """Warn if the last write was autocommitted, since a rollback could not undo it.
+    def _check_autocommit(self, session: Session, db: sa.Connection, table: sa.Table, schema: str | None) -> None:
+        """Raise if a write to `table` would be autocommitted, since a rollback could not undo it.
 
         On SQLite, a savepoint may commit the write later on, so remember the connection for `_send_added` to check
         again.
         """
-        if autocommits(db):
-            self._relay.warn(_AUTOCOMMIT)
-        elif db.dialect.name == "sqlite":
+        if would_autocommit(db, table, _in_schema(schema)):
+            raise InvalidInputError(_AUTOCOMMIT)
+        if db.dialect.name == "sqlite":
             session.info.setdefault(_WRITTEN_CONNECTIONS_KEY, {})[db] = self._relay
 
     def _send_committed(self, bind: Bind, schema: str | None, jobs: Sequence[Job[object]]) -> None:

@@ -2,12 +2,14 @@
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from datetime import timedelta
 
 import pytest
 from django.contrib.auth.models import Group
 from django.core.management import call_command
 from django.db import connection, transaction
+from django.db.backends.signals import connection_created
 from django.db.models.signals import post_delete, post_save
 from django.utils import timezone
 from shop import tasks
@@ -31,6 +33,17 @@ def note(text: str) -> str:
 @mq.job(lane="17", lane_ordered=True)
 def book(number: int) -> None:
     tasks.ran.append(number)
+
+
+@contextmanager
+def on_its_real_server():
+    """The outbox's checks leave tests alone, so make the test's server count as the app's own."""
+    backend = mq.backend
+    mq.swap_backend(replace(backend, test=None))
+    try:
+        yield
+    finally:
+        mq.swap_backend(backend)
 
 
 @contextmanager
@@ -164,18 +177,31 @@ class WithCommits(Committing):
         Worker(mq, burst=True).run()
         assert tasks.ran == ["committed"]
 
-    def test_search_path_that_shadows_the_outbox_table_logs_one_warning(self):
+    def test_search_path_that_shadows_the_outbox_table_is_refused(self):
         if connection.vendor != "postgresql":
             return
         with rolled_back():
             sql("create schema acme; set local search_path = acme, public")
-            with self.assertNoLogs("echomq.outbox"):
-                tasks.echo.enqueue("in public")
+            tasks.echo.enqueue("in public")
             sql("create table acme.echomq_outbox (like public.echomq_outbox)")
-            with self.assertLogs("echomq.outbox") as logs, self.assertNumQueries(3):
+            with on_its_real_server(), pytest.raises(InvalidInputError, match="search_path"):
                 tasks.echo.enqueue("in acme")
-                tasks.echo.enqueue("again")
-        assert ["search_path" in line for line in logs.output] == [True]
+            assert (sql("select 1 from acme.echomq_outbox"), len(sql("select 1 from public.echomq_outbox"))) == ([], 1)
+
+    def test_search_path_that_every_new_connection_gets_is_accepted(self):
+        def set_search_path(connection, **_):
+            connection.cursor().execute("set search_path = app, public")
+
+        if connection.vendor != "postgresql":
+            return
+        sql("create schema app; create table app.echomq_outbox (like public.echomq_outbox)")
+        self.addCleanup(sql, "drop schema app cascade")
+        connection_created.connect(set_search_path)
+        self.addCleanup(connection_created.disconnect, set_search_path)
+        with rolled_back(), on_its_real_server(), self.assertNoLogs("echomq.outbox"):
+            sql("set local search_path = app, public")
+            tasks.echo.enqueue("in app")
+            assert len(sql("select 1 from app.echomq_outbox")) == 1
 
     def test_flush_tolerates_a_concurrent_delete_under_serializable_isolation(self):
         def flush():
