@@ -29,7 +29,7 @@ sentry_sdk.init(
     transport=ToFile(),
     auto_enabling_integrations=False,
     attach_stacktrace=True,
-    integrations=[LoggingIntegration(event_level=logging.ERROR)],
+    integrations=[LoggingIntegration(event_level=logging.WARNING)],
 )
 
 def fail(name):
@@ -44,13 +44,13 @@ async def awaited(card: str): fail("awaited")
 def in_process(card: str): fail("in_process")
 @mq.batch(queue="many", size=1)
 def batch(cards: list[str]): fail("batch")
-@mq.job(max_attempts=2, backoff=lambda attempt: 1 / 0)
-def bad_backoff(card: str): raise KeyError
+@mq.batch(queue="halved", size=2, wait=60)
+def halved(cards: list[str]): raise KeyError
 @mq.job
 def discards(card: str): raise Discard("discards")
 
 if __name__ == "__main__":
-    mq.enqueue_many(job.s("42" * 8) for job in mq.jobs.values())
+    mq.enqueue_many(job.s("42" * 8) for job in (*mq.jobs.values(), halved))
     Worker(mq, burst=True).run()
     logging.getLogger("shop").error("outside")
 """
@@ -83,6 +83,6 @@ def test_local_variables_of_jobs(start_server, tmp_path, codec, middleware, show
             raised[event["exception"]["values"][-1]["value"]] = '"vars"' in line
     assert logged == dict.fromkeys(NAMES, shows)
     assert raised == (dict.fromkeys(NAMES, shows) if middleware else {})
-    assert ['"vars"' in line for line in own if "backoff of job" in line] == [shows]
+    assert ['"vars"' in line for line in own if '"type": "KeyError"' in line] == [shows]  # outside any job's scope
     assert '"vars"' not in "".join(line for line in lines if "discards is dead" in line)
     assert ("42" * 8 in "".join(lines), '"vars"' in outside) == (shows, True)

@@ -293,8 +293,9 @@ def test_dashboard_serves_pages_rejects_a_busy_port_and_stops_on_ctrl_c(run: Run
     dash = run("echomq", "dash", "tasks:mq", "--port", "0", console=True)
     dash.says("http://")
     address = re.findall(r"http://\S+/", dash.output)[0]
+    port = re.findall(r":(\d+)/", address)[0]
     assert "default" in page(address)
-    assert "pass a different --port" in run("echomq", "dash", "tasks:mq", "--port", address.split(":")[2][:-1]).wait(1)
+    assert "pass a different --port" in run("echomq", "dash", "tasks:mq", "--port", port).wait(1)
     dash.press_ctrl_c()
     dash.wait()
 

@@ -5,7 +5,6 @@ This module uses raw SQL, because saving a model would send signals, whose recei
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import dataclass
@@ -97,7 +96,7 @@ class _Added:
 
 def _database_host() -> str | None:
     database = connections.settings[DEFAULT_DB_ALIAS]
-    return None if "sqlite" in database["ENGINE"] else database["HOST"] or os.environ.get("PGHOST")
+    return None if "sqlite" in database["ENGINE"] else database["HOST"] or ""
 
 
 _relay: Final = Relay(mq, _database_host())

@@ -6,6 +6,7 @@ Tests are exempt, because they have a server of their own, and often a database 
 from __future__ import annotations
 
 import logging
+import os
 import socket
 from collections.abc import Callable
 from typing import Final
@@ -21,10 +22,11 @@ _TIMEOUT_S: Final = 5.0
 
 
 class SetUpChecks:
-    """The checks of one outbox. `host` is its database's host or socket folder, if it has one."""
+    """The checks of one outbox. `host` is PostgreSQL's host or socket folder, empty if unset, or None for SQLite."""
 
     def __init__(self, mq: App, host: str | None) -> None:
         self._mq = mq
+        host = os.environ.get("PGHOST") if host == "" else host
         is_local = not host or host.startswith("/") or host in ("localhost", "127.0.0.1", "::1", socket.gethostname())
         self._other_host = None if is_local else host
         self._passed = set[object]()

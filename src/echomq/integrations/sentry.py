@@ -90,7 +90,7 @@ def _own_scope(job: JobContext) -> tuple[ExitStack, sentry_sdk.Scope]:
 
 @cache
 def _hide_variables_in_our_logs() -> None:
-    """Cover the tracebacks that a worker logs outside a job's scope, as of a failed batch or `backoff` function."""
+    """Cover the tracebacks that a worker logs outside a job's scope, as when it halves a failed batch."""
     global_event_processors.append(
         lambda event, hint: (
             _drop_local_variables(event, hint) if event.get("logger", "").startswith("echomq") else event

@@ -89,10 +89,10 @@ def would_autocommit(db: sa.Connection, table: sa.Table, options: dict[str, Any]
 
 
 def host_of(url: sa.URL) -> str | None:
-    """Return the host or the socket's folder of a PostgreSQL database, wherever the driver would take it from."""
+    """Return a database's host as `SetUpChecks` takes it."""
     if url.get_backend_name() != "postgresql":
         return None
-    return url.host or next(iter(url.normalized_query.get("host", ())), None) or os.environ.get("PGHOST")
+    return url.host or url.normalized_query.get("host", ("",))[0]
 
 
 def address_of(url: sa.URL) -> object:

@@ -14,6 +14,7 @@ import pytest
 from echomq import EchoMQ
 from echomq.errors import DisconnectedError
 from echomq.wire.embedded import EmbeddedSource
+from echomq.wire.embedded.server_supervisor import DISK_FULL
 from support.embedded import call, info, is_gone, server_pid
 from support.machine_load import stretched
 from support.privileges import UNSHARE_MOUNTS
@@ -33,7 +34,7 @@ from support.raw import RawClient
 from support.servers import wait_until
 
 disk = Path(sys.argv[1])
-subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4m,mode=700", "none", disk], check=True)
+subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4m,nr_inodes=100,mode=700", "none", disk], check=True)
 home = disk / "home"
 source = EmbeddedSource(home, durable=sys.argv[-1] == "durable")
 
@@ -77,6 +78,7 @@ import asyncio, os, pytest
 from concurrent.futures import ThreadPoolExecutor
 from echomq import EchoMQ
 from echomq.errors import EchoMQError
+from echomq.wire.embedded.server_supervisor import exited_for_its_disk
 
 def scenario():
     hasty, patient = (EchoMQ(home=home, patience=seconds) for seconds in (0.2, 40))
@@ -85,6 +87,7 @@ def scenario():
     with pytest.raises(EchoMQError, match="disk of .* is full"):
         while True:
             confirmed.append(work.enqueue("x" * 100))
+    assert exited_for_its_disk(str(home), log_offset=10**9), "even if the log had no room to say so"
     with pytest.raises(EchoMQError, match="disk of .* is full"):
         asyncio.run(work.aenqueue("awaited"))
     for command in ("health", "server"):
@@ -97,6 +100,35 @@ def scenario():
         (disk / "filler").rename(home / "data/temp-rewriteaof-bg-7.aof")
         confirmed.append(waiting.result())
     assert {job.state() for job in confirmed} == {"pending"}
+"""
+
+WITH_THE_START_LOCK_TAKEN = """
+import fcntl, pytest
+from echomq.errors import ConnectError
+
+def scenario():
+    stop(home)
+    with (home / "start.lock").open() as lock, pytest.raises(ConnectError, match="disk of .* is full"):
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        source.prepare()
+"""
+
+WITH_ROOM_FOR_ONE_FILE = """
+import contextlib, itertools, pytest
+from echomq.errors import ConnectError
+
+def scenario():
+    (disk / "filler").unlink()
+    stop(home)
+    with contextlib.suppress(OSError):
+        for number in itertools.count():
+            (disk / str(number)).touch()
+    (disk / "0").unlink()  # the supervisor can write its own pid, but not that of the server that it has launched
+    with pytest.raises(ConnectError, match="disk of .* is full"):
+        source.prepare()
+    for number in range(1, 10):
+        (disk / str(number)).unlink()
+    source.prepare()
 """
 
 WITH_EVERYTHING_WRITTEN = """
@@ -140,8 +172,11 @@ def test_idle_server_that_has_written_everything_stops_on_a_full_disk(on_a_full_
 
 @pytest.mark.slow
 @pytest.mark.privileged("mount namespaces")
-def test_calls_name_the_full_disk_and_go_on_once_there_is_room(on_a_full_disk):
-    done = on_a_full_disk(WITH_A_SENDER, "durable")
+@pytest.mark.parametrize(
+    "scenario", [WITH_A_SENDER, WITH_THE_START_LOCK_TAKEN, WITH_ROOM_FOR_ONE_FILE], ids=["sender", "lock", "files"]
+)
+def test_calls_name_the_full_disk_instead_of_hanging(on_a_full_disk, scenario):
+    done = on_a_full_disk(scenario, "durable")
     assert done.returncode == 0, done.stderr
 
 
@@ -155,6 +190,7 @@ def test_call_whose_write_fails_on_a_disk_with_room_names_the_disk(home, awaits)
         with pytest.raises(DisconnectedError, match=f"the disk of {home} is full or refuses writes"):
             asyncio.run(work.aenqueue("x" * 100_000)) if awaits else work.enqueue("x" * 100_000)
         assert (first.state(), mq.queue("default").info().pending) == ("pending", 1)
+        assert DISK_FULL in (home / "supervisor.log").read_text()
         assert mq.backend.connections.server.source().prepare().internal_explained("closed") == "closed"
 
 

@@ -17,6 +17,7 @@ Invariants:
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 import select
@@ -178,10 +179,15 @@ def exited_for_its_disk(home: str, log_offset: int) -> bool:
 
     It logs that, unless the disk has no room for the line either.
     """
-    with suppress(OSError):  # the folder was removed
-        if _free_bytes(os.path.join(home, DATA)) < _SPARE_BYTES:
-            return True
-    return "AOF fsync policy is 'always'" in log_tail(os.path.join(home, SERVER_LOG), log_offset)
+    return is_disk_full(home) or "AOF fsync policy is 'always'" in log_tail(os.path.join(home, SERVER_LOG), log_offset)
+
+
+def is_disk_full(home: str) -> bool:
+    """Return whether a folder has too little room for a server to start."""
+    try:
+        return _free_bytes(os.path.join(home, DATA)) < _SPARE_BYTES
+    except OSError:  # the folder was removed
+        return False
 
 
 def _free_bytes(path: str) -> int:
@@ -348,7 +354,10 @@ class ServerSupervisor:
             return self._start_or_explain()
         except OSError as error:
             if self._server_pid:
+                os.kill(self._server_pid, signal.SIGKILL)  # a process that has only just been forked can miss SIGTERM
                 self._stop(f"{error}")
+            if error.errno in (errno.ENOSPC, errno.EDQUOT):
+                return DISK_FULL
             return f"{error.strerror}: {error.filename or self._home}"
 
     def _start_or_explain(self) -> str:
@@ -359,7 +368,7 @@ class ServerSupervisor:
             if name.startswith("temp-rewriteaof-"):
                 with suppress(FileNotFoundError):
                     os.unlink(os.path.join(data, name))
-        if _free_bytes(data) < _SPARE_BYTES:
+        if is_disk_full(self._home):
             return DISK_FULL
         write_atomically(self._path(SUPERVISOR_PID), f"{os.getpid()}\n{os.uname().nodename}\n")
         self._users_fd = os.open(self._path(USERS_LOCK), os.O_RDWR | os.O_CREAT, 0o600)
@@ -525,7 +534,7 @@ class ServerSupervisor:
         manner = f"was killed by signal {-code}" if code < 0 else f"exited with status {code}"
         log = log_tail(self._path(SERVER_LOG), self._log_offset)
         failure = Failure(f"the server {manner}", is_fatal=code > 0, code=code, log=log)
-        if code > 0 and exited_for_its_disk(self._home, self._log_offset):
+        if exited_for_its_disk(self._home, self._log_offset):
             failure = Failure(DISK_FULL, is_fatal=True, log=log)
         self._log(str(failure))
         self._report(failure.encode())

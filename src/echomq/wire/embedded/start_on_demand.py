@@ -110,6 +110,13 @@ def _ensure_running(folder: Folder, *, durable: bool | None, start_s: float) -> 
                 if now - logged_at > _PROGRESS_S:
                     logged_at = now
                     logger.info("embedded server: %s", error_messages.progress(folder))
+            elif (
+                found is probe.ServerAnswer.ABSENT
+                and not start.ours
+                and server_supervisor.is_disk_full(str(folder.home))
+            ):
+                # Don't wait for a turn at the start lock, which many other processes may be taking in vain.
+                raise NotReadyError(f"embedded server: {error_messages.disk_problem(folder)}")
             elif now - responded_at > start_s:
                 raise EmbeddedServerError(error_messages.start_timed_out(folder, found, ours=start.ours))
             start.wait(pause)
