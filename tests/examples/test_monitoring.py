@@ -55,7 +55,7 @@ def test_alerts_use_only_existing_metrics_and_grafana_shows_them_all() -> None:
     assert named("alerts.yml") <= named("grafana.json") == {each.name for each in Collector(EchoMQ()).describe()}
 
 
-def test_every_failure_of_health_is_a_problem_that_the_alerts_are_tested_with() -> None:
+def test_every_failure_in_the_table_of_health_is_a_problem_that_the_alerts_are_tested_with() -> None:
     table = (ROOT / "docs" / "operating.md").read_text().split("| Exit code |")[1].split("\n\n")[0]
     rows = re.findall(r"^\| ([13-9]) \|.*\|(.*)\|$", table, re.MULTILINE)
     assert {name.strip(" `"): int(code) for code, name in rows} == health._CODES

@@ -9,6 +9,8 @@ from sqlalchemy.orm import Session
 from echomq import EchoMQ, InvalidInputError
 from echomq.outbox import Outbox
 
+pytestmark = pytest.mark.slow  # needs psycopg, which `make test` does not install
+
 REFUSAL = "is on db.invalid.*ECHOMQ_URL.*ECHOMQ_EMBEDDED=1"
 
 

@@ -79,6 +79,7 @@ class Failure:
     def __init__(self, reason: str, *, is_fatal: bool, code: int = 0, log: str = "") -> None:
         self.reason = reason
         self.is_fatal = is_fatal
+        self.is_disk_full = reason == DISK_FULL
         self.code = code
         self.log = log
 

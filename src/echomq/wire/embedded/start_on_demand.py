@@ -169,7 +169,7 @@ class _Startup:
         elif report.ended_within(pause_s):
             self._failures += 1
             failure = report.failure()
-            if failure.reason.startswith(server_supervisor.DISK_FULL):  # an outage, which calls and workers wait out
+            if failure.is_disk_full:  # an outage, which calls and workers wait out
                 raise NotReadyError(error_messages.not_started(self._folder, report.binary, failure))
             if self._module is not None and (error_messages.blames_module(failure) or self._failures >= _TRIES):
                 logger.warning(
