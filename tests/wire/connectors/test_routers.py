@@ -182,11 +182,16 @@ async def test_calls_and_subscriptions_follow_failovers_of_the_home_node(start_c
     url, other = second.tcp_url, cluster.nodes[0]
     async with both(url) as runs:
         planned = asyncio.ensure_future(asyncio.to_thread(cluster.fail_over, first))
+        answers = []
         while not planned.done():
-            assert await asyncio.gather(*(run(send(queue)) for run in runs)) == [[ADMITTED]] * 2
+            answers += (answer for (answer,) in await asyncio.gather(*(run(send(queue)) for run in runs)))
             await asyncio.sleep(0.02)  # a steady trickle
         assert await planned is second
         (size,) = await runs[0](jobs.pending_size(queue))
+        # The primary may step down between a connector's write and its WAIT, so that it can't confirm that one write.
+        unconfirmed = [answer for answer in answers if answer != ADMITTED]
+        assert all(error.sent and "could not wait for its replicas" in str(error) for error in unconfirmed)
+        assert (len(unconfirmed) <= len(runs), size) == (True, len(answers))
         with connect(url, **PATIENT) as listener, listener.subscribe("news") as heard:
             async with aconnect(url, **PATIENT) as alistener, alistener.subscribe("news") as aheard:
                 cluster.wait_replicated()
