@@ -9,7 +9,7 @@ from support.subprocesses import python
 TASKS = """
 import json, logging, os, sentry_sdk
 from sentry_sdk.integrations.logging import LoggingIntegration
-from echomq import Discard, EchoMQ, Worker
+from echomq import Discard, EchoMQ, Worker, current_job
 
 class ToFile(sentry_sdk.transport.Transport):
     def capture_envelope(self, envelope):
@@ -42,6 +42,10 @@ def plain(card: str): fail("plain")
 async def awaited(card: str): fail("awaited")
 @mq.job(process=True)
 def in_process(card: str): fail("in_process")
+@mq.job
+def resumes(card: str):
+    current_job().sleep("nap", 0)
+    current_job().step("pay", fail, "resumes")
 @mq.batch(queue="many", size=1)
 def batch(cards: list[str]): fail("batch")
 @mq.batch(queue="halved", size=2, wait=60)
@@ -54,7 +58,7 @@ if __name__ == "__main__":
     Worker(mq, burst=True).run()
     logging.getLogger("shop").error("outside")
 """
-NAMES = {"plain", "awaited", "in_process", "batch"}
+NAMES = {"plain", "awaited", "in_process", "resumes", "batch"}
 
 
 @pytest.mark.slow

@@ -1,11 +1,16 @@
 """An app refuses a server that evicts waiting jobs. Workers and commands only warn, so that it can be emptied."""
 
 import asyncio
+import re
 
 import pytest
+import sqlalchemy as sa
+from sqlalchemy.orm import Session
 
-from echomq import EchoMQ, InvalidInputError, Worker, connect
+from echomq import EchoMQ, InvalidInputError, Worker, connect, flow
 from echomq.errors import ConnectError
+from echomq.outbox import Outbox
+from support.pages import show
 from support.subprocesses import cli
 
 EVICTING = ("--maxmemory", "50mb", "--maxmemory-policy", "allkeys-lru")
@@ -36,12 +41,24 @@ def job_on(url):
 def test_every_way_to_send_is_refused_until_the_policy_is_changed(evicting):
     work = job_on(evicting.url)
     sends = (work.enqueue, lambda: asyncio.run(work.aenqueue()), lambda: work.mq.enqueue_many([work.s()]))
-    for send in (*sends, lambda: connect(evicting.url)):
+    for send in (*sends, flow(work.s(), [work.s()]).enqueue, lambda: connect(evicting.url)):
         with pytest.raises(ConnectError, match=REFUSAL):
             send()
     with evicting.client() as client, work.mq:
         client.execute("CONFIG", "SET", "maxmemory-policy", "noeviction")
         assert work.enqueue().state() == "pending"
+
+
+def test_outbox_keeps_the_row_that_the_app_may_not_send(evicting, tmp_path, caplog):
+    work, engine = job_on(evicting.url), sa.create_engine(f"sqlite:///{tmp_path}/db", poolclass=sa.NullPool)
+    outbox = Outbox(work.mq, engine)
+    outbox.create_tables()
+    with Session(engine) as session, session.begin():
+        job = outbox.add(session, work.s())
+    assert "?eviction=allow" in caplog.text
+    with evicting.client() as client, work.mq:
+        client.execute("CONFIG", "SET", "maxmemory-policy", "noeviction")
+        assert (outbox.flush(), job.state()) == (1, "pending")
 
 
 def test_allowance_in_a_url_holds_only_for_that_url(evicting, caplog):
@@ -65,6 +82,13 @@ def test_other_values_of_the_option_are_refused(value):
 def test_server_that_cannot_evict_a_waiting_job_gets_only_a_warning(start_server, caplog, limit, policy, lost):
     connect(start_server(aof=True, options=["--maxmemory", limit, "--maxmemory-policy", policy]).url).close()
     assert f"({policy}), so {lost} can vanish" in caplog.text
+
+
+@pytest.mark.parametrize(("policy", "title"), [("volatile-lru", "Results"), ("allkeys-lru", "Jobs")])
+def test_dashboard_says_what_the_policy_can_evict(start_server, policy, title):
+    server = start_server(aof=True, options=["--appendfsync", "everysec", "--maxmemory-policy", policy])
+    with EchoMQ(server.url) as mq:
+        assert re.findall(r"(\w+) can be lost", show(mq, "server").text) == [title]
 
 
 def test_worker_and_its_jobs_may_use_the_server_while_it_runs(evicting, caplog):

@@ -95,6 +95,13 @@ def test_deployed_process_creates_no_server(shop, deployed, monkeypatch, variabl
     assert not list(shop.iterdir())
 
 
+@pytest.mark.parametrize("value", ["false", "False", "0"])
+def test_deployed_process_that_denies_being_in_ci_creates_no_server(deployed, monkeypatch, value) -> None:
+    monkeypatch.setenv("CI", value)
+    with pytest.raises(InvalidInputError, match="on Kubernetes"):
+        choose()
+
+
 @pytest.mark.parametrize("options", [{"home": "data"}, {"durable": True}, {"embedded": True}], ids=str)
 def test_deployed_process_may_ask_for_the_embedded_server(deployed, options) -> None:
     assert EchoMQ(**options).backend.connections.server.source().is_missing

@@ -55,3 +55,14 @@ def test_missing_jobs_fail_the_check_until_the_audit_clears_them(run_cli, work, 
     assert run_cli("health").code == 7
     run_cli("audit", shop.queue, "--requeue", "--yes")
     assert run_cli("health").code == 0
+
+
+@pytest.mark.slow
+def test_only_the_failing_queue_of_a_cluster_is_unhealthy(run_cli, start_cluster):
+    cluster = start_cluster()
+    failing, sound = (cluster.queue_on(primary) for primary in cluster.primaries[:2])
+    with EchoMQ(cluster.url, queues=[failing, sound]) as mq:
+        work = mq.job(name="work", queue=sound, max_attempts=1)(lambda fails: 1 / (not fails))
+        mq.enqueue_many(work.options(queue=queue).s(queue == failing) for queue in [failing, sound] * 10)
+        Worker(mq, burst=True).run()
+    assert [run_cli("health", queue, "--url", cluster.url).code for queue in (failing, sound)] == [7, 0]

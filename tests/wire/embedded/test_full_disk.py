@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from echomq import EchoMQ
-from echomq.errors import DisconnectedError
+from echomq.errors import DisconnectedError, EmbeddedServerError
 from echomq.wire.embedded import EmbeddedSource
 from echomq.wire.embedded.server_supervisor import DISK_FULL
 from support.embedded import call, info, is_gone, server_pid
@@ -204,3 +204,10 @@ def test_idle_server_that_cannot_write_to_a_disk_with_room_stops(home):
     source.release()
     wait_until(lambda: is_gone(home))
     assert "the disk is full" not in (home / "supervisor.log").read_text()
+
+
+def test_other_error_of_a_start_is_not_blamed_on_the_disk(home, source):
+    home.mkdir(0o700)
+    (home / "server.pid").mkdir()
+    with pytest.raises(EmbeddedServerError, match="Is a directory"):
+        source.prepare()

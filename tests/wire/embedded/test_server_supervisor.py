@@ -264,3 +264,10 @@ def _filled(home: Path, *, rewrite: bool = False) -> Path:
     source.release()
     stop(home)
     return max((home / "data" / "appendonlydir").glob("*.incr.aof"))
+
+
+@pytest.mark.parametrize(("excess", "left"), [(0, "server.log"), (1, "server.log.1")])
+def test_only_a_log_beyond_the_limit_is_rotated(tmp_path: Path, excess: int, left: str) -> None:
+    (tmp_path / "server.log").write_bytes(bytes(server_supervisor.LOG_LIMIT + excess))
+    server_supervisor.rotate_log(str(tmp_path / "server.log"))
+    assert [path.name for path in tmp_path.iterdir()] == [left]
