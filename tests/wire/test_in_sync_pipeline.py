@@ -2,12 +2,13 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from datetime import timedelta
 
 import pytest
 
 from echomq import EchoMQ, Worker, cron, flow, jobs, mint
-from echomq.errors import DisconnectedError, ReplicationError
+from echomq.errors import DisconnectedError, ReplicationError, ServerError
 from echomq.protocol.verbs.repeat import Registration
 from echomq.wire import aconnect, connect, in_sync, in_sync_pipeline, replication
 from echomq.wire.replicated_calls import replicated_read
@@ -292,3 +293,10 @@ def test_read_that_waits_for_replicas_works_on_a_replica(three, queue):
     three.wait_replicated()
     with connect(three.nodes[1].url) as conn:
         assert conn.run(read).entry is None
+
+
+@pytest.mark.parametrize("option", ["", "&replicas=2"])
+@pytest.mark.parametrize("arguments", [("1.5",), ("",), ()], ids=str)
+def test_claim_with_an_invalid_lease_gets_the_refusal_of_the_server(three, queue, option, arguments):
+    with connect(three.url + PATIENT + option) as conn, pytest.raises(ServerError):
+        conn.run(replace(jobs.claim(queue), args=arguments))
