@@ -6,7 +6,7 @@ python examples/options.py          sends the jobs, runs a worker, and prints th
 import asyncio
 from datetime import timedelta
 
-from echomq import Dedup, Discard, EchoMQ, Fixed, Retry, Worker, current_job
+from echomq import Dedup, Discard, EchoMQ, Retry, Worker, current_job
 
 mq = EchoMQ(queues=["letters-late"])
 
@@ -15,7 +15,7 @@ mq = EchoMQ(queues=["letters-late"])
     queue="letters",
     aliases=["letters.write"],
     max_attempts=3,
-    backoff=Fixed(50),
+    backoff=0.05,
     retry_on=ConnectionError,
     timeout=timedelta(seconds=30),
 )

@@ -2,13 +2,13 @@
 
 from datetime import timedelta
 
-from echomq import Cron, EchoMQ, Exponential, current_job
+from echomq import Cron, EchoMQ, current_job
 
 mq = EchoMQ()
 outbox: list[str] = []
 
 
-@mq.job(queue="mail", max_attempts=3, backoff=Exponential(base=60_000, cap=3_600_000))
+@mq.job(queue="mail", max_attempts=3, backoff=[60, 120])
 async def send(to: str, subject: str = "Hello") -> str:
     if "@" not in to:
         raise ValueError(f"{to!r} is no address")

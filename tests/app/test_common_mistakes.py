@@ -3,41 +3,17 @@
 from __future__ import annotations
 
 import logging
-import zlib
-from importlib import import_module
 
 import pytest
 
-from echomq import Cancel, Discard, EchoMQ, Retry, Snooze, State, jobs, mint
+from echomq import EchoMQ, jobs, mint
 from echomq.app.client.send_options import BY_KEYWORD
 from echomq.errors import InvalidInputError, SerializationError
 from support.apps import burst
 
-MUST_BE_RAISED = "which has no effect unless it is raised: write `raise` instead of `return`"
-INSTRUCTIONS = {"Retry": Retry(seconds=600), "Snooze": Snooze(600), "Discard": Discard("gone"), "Cancelled": Cancel()}
-
 
 class User:
     """Stands for an ORM's model."""
-
-
-class Compressing:
-    name = "zlib"
-    encode = staticmethod(zlib.compress)
-    decode = staticmethod(zlib.decompress)
-
-
-def plain(kind):
-    return INSTRUCTIONS.get(kind, kind)
-
-
-async def coroutine(kind):
-    return plain(kind)
-
-
-def generator(kind):
-    yield 1
-    return plain(kind)
 
 
 @pytest.fixture
@@ -46,50 +22,6 @@ def send(mq):
     def send(to) -> None: ...
 
     return send
-
-
-@pytest.mark.table
-@pytest.mark.parametrize("host", ["worker", "drain", "eager"])
-@pytest.mark.parametrize(
-    "options", [{}, {"result_ttl": 0}, {"codec": Compressing()}], ids=["default", "no result", "codec"]
-)
-def test_returned_instruction_completes_the_job_and_the_log_says_to_raise_it(server, caplog, host, options):
-    with EchoMQ(**options) as mq, mq.eager() if host == "eager" else mq.testing(server.url):
-        functions = [mq.job(name=function.__name__)(function) for function in (plain, coroutine, generator)]
-        sent = [(function.enqueue(kind), kind) for function in functions for kind in (*INSTRUCTIONS, "a value")]
-        if host == "worker":
-            burst(mq)
-        elif host == "drain":
-            mq.drain_blocking()
-        assert {job.state() for job, _ in sent} <= {State.COMPLETED, State.ABSENT}
-    assert sorted(line for line in caplog.messages if MUST_BE_RAISED in line) == sorted(
-        f"job {job.id} ({job.name}) returned {kind}, {MUST_BE_RAISED}" for job, kind in sent if kind in INSTRUCTIONS
-    )
-
-
-@pytest.mark.slow
-def test_instruction_returned_in_a_job_process_is_logged(server, tmp_path, monkeypatch, caplog, capfd):
-    (tmp_path / "returns_retry.py").write_text(
-        "from echomq import EchoMQ, Retry\n"
-        "mq = EchoMQ()\n"
-        "@mq.job(name='charge', process=True)\n"
-        "def charge():\n"
-        "    return Retry(seconds=600)\n"
-    )
-    monkeypatch.syspath_prepend(tmp_path)
-    tasks = import_module("returns_retry")
-    with tasks.mq as mq, mq.testing(server.url):
-        job = tasks.charge.enqueue()
-        burst(mq)
-        assert job.state() is State.COMPLETED
-    assert f"job {job.id} (charge) returned Retry, {MUST_BE_RAISED}" in caplog.text + capfd.readouterr().err
-
-
-def test_batch_function_may_return_an_instruction_without_a_warning(mq, queue, caplog):
-    job = mq.batch(name="rows", queue=queue, size=1)(lambda items: [Snooze(3_600)]).enqueue(1)
-    burst(mq)
-    assert job.state() is State.SCHEDULED
-    assert MUST_BE_RAISED not in caplog.text
 
 
 def test_error_for_an_object_as_an_argument_says_to_send_its_id(mq, send):

@@ -85,7 +85,7 @@ def test_help_of_a_class_says_that_an_advised_name_does_not_exist() -> None:
 
 
 ADVICE = {
-    "max_retries max_tries retry_kwargs": "max_attempts.*backoff",
+    "max_retries max_tries retry_kwargs": "max_attempts",
     "retry_backoff retry_jitter retry_backoff_max": "Jitter",
     "min_backoff max_backoff": "Exponential",
     "throws dont_autoretry_for": "discard_on",
@@ -220,19 +220,6 @@ def test_other_habits_get_their_remedy():
     ):
         with pytest.raises((TypeError, EchoMQError), match=remedy):
             habit()
-
-
-@pytest.mark.parametrize("backoff_of_app", [None, 1])
-def test_worker_logs_one_line_for_its_jobs_with_max_attempts_and_no_backoff(server, queue, caplog, backoff_of_app):
-    caplog.set_level("INFO", "echomq")
-    with EchoMQ(server.url, default_queue=queue, backoff=backoff_of_app) as mq:
-        for options in ({}, {"max_attempts": 1}, {"max_attempts": 4, "backoff": 1}, {"max_attempts": 4, "queue": "x"}):
-            mq.job(name=f"quiet{len(mq.jobs)}", **options)(lambda: None)
-        for name in "abcde":
-            mq.job(name=name, max_attempts=4)(lambda: None)
-        burst(mq, queues=[queue])
-    lines = [line for line in caplog.messages if "without backoff" in line]
-    assert ["for a, b, c and 2 more," in line for line in lines] == ([] if backoff_of_app else [True])
 
 
 def test_advice_does_not_hide_the_defaults_of_the_apps_constructor(monkeypatch):

@@ -39,6 +39,10 @@ def chat_handler(mq):
     logging.root.removeHandler(handler)
 
 
+class User:
+    """A result that can't be stored, of which a starting worker warns."""
+
+
 async def run_good_and_failing_jobs(mq):
     @mq.job(max_attempts=1)
     async def charge(number: int):
@@ -74,13 +78,13 @@ async def test_raising_handler_stalls_no_job_if_stderr_is_closed(mq, chat_handle
 async def test_serve_survives_a_raising_handler_during_its_first_checks(mq, chat_handler, caplog, capsys):
     caplog.set_level(logging.INFO, "echomq")
 
-    @mq.job(max_attempts=3)
-    async def without_backoff():
+    @mq.job
+    async def returns_an_object() -> User:
         pass
 
-    job = await without_backoff.aenqueue()
+    job = await returns_an_object.aenqueue()
     await Worker(mq, burst=True).serve()
-    assert "max_attempts is set without backoff" in capsys.readouterr().err
+    assert "returns_an_object" in capsys.readouterr().err
     assert await job.astate() is State.COMPLETED
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from datetime import UTC, datetime, timedelta, timezone
 from fractions import Fraction
 from zoneinfo import ZoneInfo
@@ -12,9 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from echomq import EchoMQ, Fixed, InvalidInputError, Retry, Snooze, current_job
-from echomq.app import times
 from echomq.app.times import instant_ms, span_ms
-from echomq.identity.once import Once
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -146,35 +143,29 @@ def test_pandas_nat_is_rejected_with_a_specific_error() -> None:
             use(NaTType(1, 1, 1))
 
 
-@pytest.fixture
-def no_earlier_warnings(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(times, "_timestamp_warnings", Once())
-
-
-@pytest.mark.usefixtures("no_earlier_warnings")
+@pytest.mark.parametrize("stamp", [52 * 365 * 86_400, 1_800_000_000.5, 2**31 - 1, 99 * 365 * 86_400 - 1])
 @pytest.mark.parametrize(
     ("what", "use"),
     [
         ("after", work.after),
-        ("after", lambda stamp: work.after(timedelta(seconds=stamp))),
+        ("after", lambda stamp: work.after(seconds=stamp)),
         ("after", lambda stamp: Retry(after=stamp)),
         ("Snooze", Snooze),
         ("Snooze", lambda stamp: Snooze(milliseconds=stamp * 1_000)),
         ("expires", lambda stamp: work.options(expires=stamp)),
+        ("timeout", lambda stamp: work.options(timeout=stamp)),
+        ("result_ttl", lambda stamp: work.options(result_ttl=stamp)),
     ],
 )
-def test_timestamp_as_a_duration_gets_one_warning(what, use, caplog: pytest.LogCaptureFixture) -> None:
-    use(time.time() + 60)
-    use(int(time.time()) - 60)
-    (warning,) = caplog.messages
-    assert warning.startswith(what)
-    assert "timestamp" in warning
+def test_unix_time_as_a_duration_is_refused(what, use, stamp) -> None:
+    with pytest.raises(InvalidInputError, match=rf"^{what} .* Unix time: .* timedelta\(days={stamp // 86_400:.0f}\)"):
+        use(stamp)
 
 
-@pytest.mark.usefixtures("no_earlier_warnings")
-@pytest.mark.parametrize("seconds", [60, 10**9, 2**32 - 1, 100 * 365 * 86_400])
-def test_duration_that_is_far_from_the_current_timestamp_gets_no_warning(
-    seconds: int, caplog: pytest.LogCaptureFixture
-) -> None:
+@pytest.mark.parametrize("seconds", [60, 10**9, 52 * 365 * 86_400 - 1, 99 * 365 * 86_400, 2**32 - 1])
+def test_number_outside_the_range_of_unix_times_is_a_duration(seconds: int) -> None:
     assert Snooze(seconds).delay_ms == seconds * 1_000
-    assert caplog.messages == []
+
+
+def test_duration_with_a_larger_unit_is_never_taken_for_a_unix_time() -> None:
+    assert Snooze(timedelta(days=20_000)).delay_ms == Snooze(days=20_000, seconds=0).delay_ms == 20_000 * 86_400_000

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
+
 import pytest
 
 from echomq import EchoMQ, Exponential, Fixed, Jitter
@@ -9,8 +11,8 @@ from echomq.dashboard.request_response import Request
 from echomq.dashboard.site import Site
 
 
-def by_table(attempts: int) -> int:
-    return [1_000, 5_000][attempts - 1]
+def by_table(attempts: int) -> timedelta:
+    return timedelta(seconds=[1, 5][attempts - 1])
 
 
 @pytest.mark.parametrize(
@@ -18,8 +20,11 @@ def by_table(attempts: int) -> int:
     [
         (None, None, "Gives up after 1h 8m<"),
         (1, None, "Gives up at once"),
-        (86_401, Fixed(1_000), "Gives up after 1d<"),
-        (5, Jitter(Exponential(1_000, 3_000)), "Gives up after up to 9s<"),
+        (86_401, Fixed(timedelta(seconds=1)), "Gives up after 1d<"),
+        (5, Jitter(Exponential(timedelta(seconds=1), timedelta(seconds=3))), "Gives up after up to 9s<"),
+        (2, 0.25, "backoff=Fixed(timedelta(milliseconds=250))<"),
+        (2, 7_200, "backoff=Fixed(timedelta(hours=2))<"),
+        (2, Exponential(timedelta(seconds=90), timedelta(minutes=5)), "(timedelta(seconds=90), timedelta(minutes=5))<"),
         (9, [0.5, 60], "max_attempts=9, backoff=[0.5, 60]<"),
         (3, by_table, "max_attempts=3, backoff=by_table<"),
         (4, by_table, "The backoff function raised IndexError"),

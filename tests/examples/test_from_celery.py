@@ -66,7 +66,7 @@ def test_arguments_and_results_keep_their_types_whatever_the_annotations(mq, sha
         task.delay(unknown=1)
 
 
-@pytest.mark.parametrize(("options", "attempts"), [({}, 1), ({"max_attempts": 2}, 2), ({"backoff": 0}, 3)], ids=str)
+@pytest.mark.parametrize(("options", "attempts"), [({}, 1), ({"max_attempts": 2}, 2), ({"backoff": 0}, 13)], ids=str)
 def test_task_has_one_attempt_unless_it_asks_for_retries(mq, shared_task, options, attempts):
     shared_task(name="fails", **options)(lambda: 1 / 0).delay()
     assert len(mq.drain_blocking(retries=True).runs) == attempts

@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from echomq import EchoMQ
+from support.deaths import kill
 from support.postgres import Database
 from support.requirements import require_linux
 from support.servers import Server, wait_until
@@ -24,6 +25,10 @@ from support.subprocesses import SOURCE, Process, python
 
 PROJECT = Path(__file__).with_name("django_project")
 MANAGE = str(PROJECT / "manage.py")
+TWO_DATABASES = """
+DATABASES["other"] = DATABASES["default"] | {"NAME": DATABASES["default"]["NAME"] + "_other"}
+TASKS["default"]["OPTIONS"]["outbox"] = True
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -66,7 +71,17 @@ def test_django_test_cases_pass_without_touching_the_real_database(tmp_path: Pat
 
 @pytest.mark.slow
 def test_atomic_block_test_cases_pass() -> None:
-    passes("atomic", inherited=2)
+    passes("atomic", inherited=4)
+
+
+@pytest.mark.slow
+def test_transaction_test_cases_pass_on_postgres(postgres: Database) -> None:
+    passes("atomic", inherited=4, DATABASE=json.dumps(postgres.django))
+    passes("databases", DATABASE=json.dumps(postgres.django), MORE_SETTINGS=TWO_DATABASES)
+
+
+def test_task_waits_for_the_atomic_blocks_of_all_databases() -> None:
+    passes("databases", MORE_SETTINGS=TWO_DATABASES)
 
 
 def test_drain_leaves_no_connection_that_blocks_dropping_the_test_database(postgres: Database) -> None:
@@ -357,7 +372,7 @@ def test_a_worker_starts_without_a_tasks_module_and_finds_tasks_and_their_callba
         "from django_tasks import task\n@task\ndef gone(failure): open('died', 'w').write(failure['id'])"
     )
     job = mq.remote("news.mail.weekly").options(on_dead="news.mail.gone").enqueue()
-    job.cancel()
+    mq.run(kill(job.queue, job.id))
     settings = "INSTALLED_APPS[-1] = 'news'; del TASKS['default']['OPTIONS']['imports']"
     done = in_project("-m", "django", "echomq_worker", "--burst", MORE_SETTINGS=settings)
     assert "0 job functions" in done.stderr
@@ -365,7 +380,7 @@ def test_a_worker_starts_without_a_tasks_module_and_finds_tasks_and_their_callba
 
 
 @pytest.mark.slow
-def test_system_checks_warn_of_unimportable_tasks_modules_and_misplaced_options(tmp_path: Path) -> None:
+def test_system_checks_warn_of_unimportable_tasks_modules(tmp_path: Path) -> None:
     for path, text in {
         "chat/tasks.py": "from a_missing_queue import shared_task",
         "slack/tasks.py": "raise RuntimeError('set BROKER_URL')",
@@ -374,14 +389,31 @@ def test_system_checks_warn_of_unimportable_tasks_modules_and_misplaced_options(
     }.items():
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / path).write_text(text)
-    settings = "INSTALLED_APPS += ['chat', 'slack']; TASKS['default']['URL'] = 'valkey://localhost:1'"
+    settings = "INSTALLED_APPS += ['chat', 'slack']"
     done = in_project("-m", "django", "check", MORE_SETTINGS=settings)
     assert done.returncode == 0, done.stderr
     assert re.search(r"W002\) chat.tasks .* 'a_missing_queue'", done.stderr)
     assert re.search(r"W002\) slack.tasks .* set BROKER_URL", done.stderr)
-    assert re.search(r"W003\) TASKS\['default'\] has 'URL' .*\n.* 'url'", done.stderr)
     done = in_project("-m", "django", "check", MORE_SETTINGS="INSTALLED_APPS += ['own']")
     assert (done.returncode, done.stderr.splitlines()[-1][:19]) == (1, "ModuleNotFoundError")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("backend", "key"), [("echomq.django.Backend", "URL"), ("echomq.django.Backend", "URI"), ("backends.Own", "URL")]
+)
+def test_key_outside_options_stops_the_program(backend: str, key: str, tmp_path: Path) -> None:
+    (tmp_path / "backends.py").write_text("from echomq.django import Backend\nclass Own(Backend): ...")
+    settings = f"TASKS['default'] |= dict(BACKEND={backend!r}, {key}='valkey://localhost:1')"
+    done = in_project("-m", "django", "check", MORE_SETTINGS=settings)
+    assert done.returncode == 1
+    assert re.search(f"ImproperlyConfigured: .*'{key}' has no effect outside \"OPTIONS\".*'url'", done.stderr)
+
+
+@pytest.mark.slow
+def test_own_app_that_imports_a_model_too_early_is_told_to_set_django_up(tmp_path: Path) -> None:
+    (tmp_path / "own.py").write_text("from django.contrib.auth.models import User")
+    assert "; call django.setup() before" in in_project("-m", "echomq", "worker", "own:mq").stderr
 
 
 @pytest.mark.slow
@@ -397,6 +429,7 @@ def test_mask_is_imported_lazily_and_a_wrong_path_fails_the_system_check(tmp_pat
 def test_backend_subclass_keeps_its_queues_and_options_and_is_the_signal_sender(first: str, tmp_path: Path) -> None:
     (tmp_path / "backends.py").write_text("from echomq.django import Backend\nclass Audited(Backend): ...")
     settings = "TASKS['default']['BACKEND'] = 'backends.Audited'; TASKS['default']['OPTIONS']['audit_log'] = 'a.log'"
+    settings += "; TASKS['default']['AUDITOR'] = 'Ada'"
     program = f"""
 {first}
 from echomq import Worker

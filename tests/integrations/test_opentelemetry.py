@@ -348,7 +348,7 @@ def test_a_timeout_is_an_error_and_its_callback_stays_in_the_trace(mq: EchoMQ, s
 
 
 def test_flows_callbacks_and_the_sends_of_a_job_share_the_trace(mq: EchoMQ, queue: str, seen: Seen) -> None:
-    @mq.job(name="thank", queue=f"{queue}-other")
+    @mq.job(name="thank")
     def thank(success: Success) -> None: ...
 
     inner, child = mq.job(name="inner")(lambda: None), mq.job(name="child")(lambda: None)
@@ -362,7 +362,7 @@ def test_flows_callbacks_and_the_sends_of_a_job_share_the_trace(mq: EchoMQ, queu
     for name in ("thank", "inner"):
         assert is_child(seen.one("enqueue", name), seen.one("process", "parent"))
         assert is_child(seen.one("process", name), seen.one("enqueue", name))
-    assert seen.one("enqueue", "thank").name == f"enqueue {queue}"  # a callback goes to its job's queue
+    assert seen.one("enqueue", "thank").name == f"enqueue {queue}"
 
 
 def test_callback_unknown_to_this_worker_stays_in_the_trace(mq: EchoMQ, seen: Seen) -> None:

@@ -101,14 +101,14 @@ def test_attempts_must_be_a_positive_integer(attempts) -> None:
     ("make", "names"),
     [
         (lambda: Fixed(-1), "Fixed ms must be from .*, not -1"),
-        (lambda: Fixed(True), "Fixed ms must be an int"),
-        (lambda: Fixed(1.0), "Fixed ms must be an int"),  # type: ignore[arg-type]
+        (lambda: Fixed(True), "Fixed ms must be a timedelta"),
+        (lambda: Fixed(1.0), "Fixed ms must be a timedelta"),  # type: ignore[arg-type]
         (lambda: Fixed(MAX_SPAN_MS + 1), f"Fixed ms must be from .*, not {MAX_SPAN_MS + 1}"),
         (lambda: Exponential(0, 1), "Exponential base must be from .*, not 0"),
         (lambda: Exponential(1, 0), "Exponential cap must be from 1 to .*, not 0"),
-        (lambda: Exponential(10, 5), r"Exponential cap \(5 ms\) is less than its base \(10 ms\).*Fixed\(5\)"),
-        (lambda: Exponential(True, 1), "Exponential base must be an int"),
-        (lambda: Exponential(1, "9"), "Exponential cap must be an int"),  # type: ignore[arg-type]
+        (lambda: Exponential(10, 5), r"Exponential cap \(5 ms\) is less than its base \(10 ms\).*Fixed"),
+        (lambda: Exponential(True, 1), "Exponential base must be a timedelta"),
+        (lambda: Exponential(1, "9"), "Exponential cap must be a timedelta"),  # type: ignore[arg-type]
         (lambda: Jitter(5), r"a backoff must be .*, not 5.*Exponential\(timedelta"),  # type: ignore[arg-type]
         (lambda: delay_ms(5, 1), "a backoff must be .*, not 5"),  # type: ignore[arg-type]
     ],

@@ -251,7 +251,7 @@ async def test_cancel_request_just_before_settlement_prevents_another_run(
     ends = [step for step in steps if isinstance(step, Cancelled | Dead | Retried | Delayed)]
     if end == "raises at last":
         assert [type(step) for step in ends] == [Dead]
-        assert str(buried(scene, job_id)).startswith("ValueError: no")
+        assert str(buried(scene, job_id)).startswith("cancelled: unheard, after ValueError: no")
         return
     assert buried(scene, job_id) == "cancelled: unheard"
     assert ends == [Cancelled(scene.queue, job_id, "cancelled: unheard" if end == "lapses" else "cancelled")]

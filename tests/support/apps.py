@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
 
-from echomq import EchoMQ, Flow, Job, JobContext, State, Worker, metrics, mint
+from echomq import Bound, EchoMQ, Flow, Job, JobContext, State, Worker, chain, metrics, mint
 from echomq.app.client.flow_sending import _Numbering
 from echomq.app.jobs.flow_tree import checked_tops
 from echomq.flows import Node
@@ -76,3 +76,10 @@ def ahead(mq: EchoMQ, queue: str) -> tuple[int, int]:
 def nodes_of(*tops: Flow[Any]) -> tuple[Node, ...]:
     """Return a flow's nodes as its sender would send them to the server."""
     return _Numbering(checked_tops(tops), mint(), wall_clock_ms()).nodes
+
+
+def orphaned(call: Bound[Any]) -> Job[Any]:
+    """Send a job that dies outside a run, because its child is removed. A worker then owes it `on_dead`."""
+    sent = chain(call.job.mq.remote("removed", queue=call.job.defaults.queue).s(), call).enqueue()
+    sent.children[0].job.remove()
+    return sent.job

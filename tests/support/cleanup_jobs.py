@@ -31,7 +31,6 @@ class SoftLimit(Exception): ...
 Interrupter.request = request_when_ready
 cleans = dict(process=True, cleanup=600, max_attempts=1)
 times_out = cleans | dict(timeout=0.01)
-limited = times_out | dict(timeout_error=TimeLimitExceeded)
 
 @mq.middleware
 class Says(Middleware):

@@ -86,12 +86,12 @@ def app(url: str) -> EchoMQ:
 
     job(send_mail, "mail", max_attempts=4, backoff=[0, 0, 0])
     job(resize, "images", max_attempts=1)
-    job(charge, "billing", max_attempts=6, backoff=Exponential(600_000, 7_200_000))
+    job(charge, "billing", max_attempts=6, backoff=Exponential(timedelta(minutes=10), timedelta(hours=2)))
     job(sales, "reports")
     job(report, "reports")
     job(tidy, "reports", schedule=[Cron("0 3 * * *", name="nightly"), Every(hours=6, name="caches", args=(1,))])
     job(import_catalog, "imports", backoff=[10, 60, 300])
-    job(notify, "webhooks", max_attempts=8, backoff=Jitter(Exponential(5_000, 600_000)))
+    job(notify, "webhooks", max_attempts=8, backoff=Jitter(Exponential(timedelta(seconds=5), timedelta(minutes=10))))
     return mq
 
 

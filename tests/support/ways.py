@@ -36,6 +36,7 @@ from echomq import (
 )
 from echomq.app.client.send_options import BY_KEYWORD
 from echomq.protocol.verbs import flows
+from support.deaths import kill
 
 METHODS = ("after", "at", "debounce", "throttle")
 """The options that are methods of a job. Their value here is the tuple of their arguments."""
@@ -207,7 +208,7 @@ class NoMeaning:
 
 TIMES, NEWEST, IDS = ("after", "at"), ("debounce", "replace"), ("own_id", "id")
 KEYS = ("dedup", "throttle", *NEWEST)
-CANCELLED = "on_dead outside a worker"
+KILLED = "on_dead outside a worker"
 
 AWAITED = NoMeaning(Verdict.REFUSED, KEYS + IDS, "the job that waits for it would wait for a stranger")
 GATHERED = NoMeaning(Verdict.DIES, KEYS + IDS, AWAITED.reason)
@@ -224,7 +225,7 @@ CALLBACK = (
 DECLARED = (NoMeaning(Verdict.UNWRITTEN, TIMED.options, "these are methods, and Every takes keywords"), REPEATED)
 REMOTE = NoMeaning(
     Verdict.UNWRITTEN,
-    tuple(f"{each} in @mq.job" for each in ("priority", "expires", "meta", CANCELLED)),
+    tuple(f"{each} in @mq.job" for each in ("priority", "expires", "meta", KILLED)),
     "the sender applies these, and does not have the definition",
 )
 TYPED = NoMeaning(Verdict.UNWRITTEN, ("a callback's options",), "a flag takes only the name of a job")
@@ -236,7 +237,7 @@ BACKFILLED = (
 RETRIED = NoMeaning(Verdict.ASIDE, (*TIMES, *NEWEST, "throttle", "expires"), "a retry by hand is to run now")
 EAGER = NoMeaning(
     Verdict.ASIDE,
-    (*TIMES, *NEWEST, "dedup", "priority", "lane_limit", "lane_rate", "lane_ordered", "during", "expires", CANCELLED),
+    (*TIMES, *NEWEST, "dedup", "priority", "lane_limit", "lane_rate", "lane_ordered", "during", "expires", KILLED),
     "a job runs when it is sent, so none ever waits",
 )
 TASK = NoMeaning(Verdict.UNWRITTEN, KEYS + IDS, "Django has no word for these, and they belong to a single send")
@@ -342,8 +343,9 @@ def callback_of_a_definition(cell: Cell, tag: str) -> None:
     cell.mq.job(name=f"{tag} before {cell.name}", on_success=cell.with_options())(step).enqueue(tag)
 
 
-def callback_of_a_cancelled_job(cell: Cell, tag: str) -> None:
-    cell.stage.step.options(on_dead=cell.with_options()).enqueue(tag).cancel()
+def callback_of_a_killed_job(cell: Cell, tag: str) -> None:
+    job = cell.stage.step.options(on_dead=cell.with_options()).enqueue(tag)
+    cell.mq.run(kill(job.queue, job.id))
 
 
 def once_now(cell: Cell, tag: str) -> dict[str, Any]:
@@ -479,7 +481,7 @@ WAYS = (
     Way("on_failure", callback("on_failure"), CALLBACK),
     Way("on_dead", callback("on_dead"), CALLBACK),
     Way("callback of a definition", callback_of_a_definition, CALLBACK),
-    Way("callback of a cancelled job", callback_of_a_cancelled_job, CALLBACK),
+    Way("callback of a killed job", callback_of_a_killed_job, CALLBACK),
     Way("callback of a schedule", callback_of_a_schedule, CALLBACK),
     Way("schedule", schedule, (TIMED, REPEATED)),
     Way("declared schedule", declared_schedule, DECLARED),

@@ -109,6 +109,10 @@ def finish(outcome):
             raise Snooze(3_600)
         case "discards":
             raise Discard("no use")
+        case "returns Snooze":
+            return Snooze(3_600)
+        case "returns Discard":
+            return Discard("no use")
     record("returned")
     return {"returns NaN": float("nan"), "returns a proxy": UnboundProxy()}.get(outcome, 7)
 
@@ -151,6 +155,8 @@ async def coroutine(outcome, path):
 
 
 def as_results(outcomes, value):
+    if outcomes[0] in ("returns Snooze", "returns Discard"):
+        return value
     return {"returns a count": 1, "returns too many": [7, 7], "returns too few": []}.get(outcomes[0], [value])
 
 

@@ -49,7 +49,12 @@ async def send(to: str, subject: str = "hi") -> str:
     return f"{subject}, {to}"
 
 
-@mq.job(name="mail.count", queue="mail", max_attempts=5, backoff=Jitter(Exponential(base=1_000, cap=300_000)))
+@mq.job(
+    name="mail.count",
+    queue="mail",
+    max_attempts=5,
+    backoff=Jitter(Exponential(timedelta(seconds=1), timedelta(minutes=5))),
+)
 def count(*words: str, upto: int = 10) -> int:
     return min(len(words), upto)
 
@@ -62,12 +67,12 @@ async def hourly() -> None: ...
 def often(whom: str = "") -> None: ...
 
 
-@mq.job(backoff=lambda attempts: attempts * 1_000)
+@mq.job(backoff=lambda attempts: timedelta(seconds=attempts))
 def nothing() -> None:
     raise Snooze(minutes=5)
 
 
-@mq.job(backoff=Fixed(10))
+@mq.job(backoff=Fixed(timedelta(seconds=10)))
 async def nothing_async() -> None:
     raise Snooze(timedelta(minutes=5))
 

@@ -21,7 +21,7 @@ def count(*words: str, upto: int = 10) -> int:
     return min(len(words), upto)
 
 
-@mq.job(backoff=lambda attempts: attempts * 1_000)
+@mq.job(backoff=lambda attempts: timedelta(seconds=attempts))
 def nothing() -> None: ...
 
 

@@ -15,7 +15,8 @@ from msgspec import to_builtins
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo
 from echomq.app.jobs.generators import collecting
 from echomq.app.jobs.job_context import JobContext, check_return, current_job, ending_of
-from echomq.app.jobs.retry_snooze_discard import Discard, warn_if_instruction
+from echomq.app.jobs.retry_snooze_discard import Discard
+from echomq.app.jobs.returned_values import afinished, finished
 from echomq.app.payload.depends import signature_of
 from echomq.django._app import mq, sender_of_signals
 from echomq.django._framework import base, has_receivers, signals
@@ -70,10 +71,7 @@ class _Run:
 
     def returned(self, value: object) -> object:
         """Check that the task may succeed, and return the value to store as its result."""
-        if self._job.cancelled and (late := self._job.internal_timeout()) is not None:
-            raise late  # the worker has already failed this attempt with a timeout
         check_return(self._job)
-        warn_if_instruction(value, self._job.id, self._job.name)
         try:
             return as_stored(value)
         except Exception as error:
@@ -127,7 +125,7 @@ def _own_parameters(function: Callable[..., Any]) -> Mapping[str, inspect.Parame
 
 
 async def _awaited(work: Awaitable[object]) -> object:
-    return await work
+    return await afinished(await work)
 
 
 def _plain_function(task: base.Task[..., Any]) -> Callable[..., object]:
@@ -140,7 +138,7 @@ def _plain_function(task: base.Task[..., Any]) -> Callable[..., object]:
         try:
             if has_receivers("task_started"):
                 run.send("task_started")
-            value = task_function(*run.args, **kwargs)
+            value = finished(task_function(*run.args, **kwargs))
             # A synchronous decorator can hide a coroutine function, so the result may be awaitable.
             value = run.returned(async_to_sync(_awaited)(value) if is_awaitable(value) else value)
         except BaseException as error:
@@ -168,7 +166,7 @@ def _async_function(task: base.Task[..., Any]) -> Callable[..., object]:
         try:
             if has_receivers("task_started"):
                 await send(run, "task_started")
-            value = run.returned(await task_function(*run.args, **kwargs))
+            value = run.returned(await afinished(await task_function(*run.args, **kwargs)))
         except BaseException as error:
             if run.has_failed(error):
                 await send(run, "task_finished")

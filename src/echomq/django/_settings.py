@@ -63,9 +63,13 @@ def _is_subclass(path: str) -> bool:
 
 
 def options_of(alias: str | None, entry: Mapping[str, Any]) -> Options:
-    """Parse an entry's `OPTIONS`. Raises `ImproperlyConfigured` for an unknown option or a non-boolean switch."""
-    given = {**_SWITCHES, **entry.get("OPTIONS", {})}
-    if entry.get("BACKEND") != BACKEND:  # a subclass may have options of its own
+    """Parse an entry's `OPTIONS`. Raises `ImproperlyConfigured` for an unknown, misplaced or invalid option."""
+    given, is_subclass = {**_SWITCHES, **entry.get("OPTIONS", {})}, entry.get("BACKEND") != BACKEND
+    for key in entry:
+        if key not in ("BACKEND", "QUEUES", "OPTIONS") and (not is_subclass or str(key).lower() in _KNOWN):
+            near = nearest(str(key).lower(), _KNOWN)
+            raise misconfigured(alias, f'{key!r} has no effect outside "OPTIONS": move it there; nearest: {near}')
+    if is_subclass:  # a subclass may have keys and options of its own
         given = {word: value for word, value in given.items() if word in _KNOWN}
     for word, value in given.items():
         if word not in _KNOWN:
@@ -103,11 +107,6 @@ def _takes_two(function: Callable[..., object]) -> bool:
     except (TypeError, ValueError):
         return False
     return True
-
-
-def misplaced(entry: Mapping[str, Any]) -> dict[str, str]:
-    """Return the unused keys of a `TASKS` entry, each with the option names that are most similar to it."""
-    return {word: nearest(str(word).lower(), _KNOWN) for word in entry if word not in ("BACKEND", "QUEUES", "OPTIONS")}
 
 
 def misconfigured(alias: str | None, why: object) -> ImproperlyConfigured:

@@ -69,7 +69,8 @@ def job_of(task: base.Task[..., Any]) -> JobFunction[..., Any]:
         options = {word: _plain(getattr(task, word)) for word in words}
         if all(options.get(word) is None and OPTIONS.app.get(word) is None for word in _ASKS_FOR_RETRIES):
             options["max_attempts"] = 1
-        options |= {"name": name, "queue": task.queue_name, "priority": int(task.priority) or None}
+        queue = None if task.queue_name == "default" == mq.own_default_queue else task.queue_name  # for `names_queue`
+        options |= {"name": name, "queue": queue, "priority": int(task.priority) or None}
         try:
             job = mq.job(**options)(job_function(task, options.get("lane_by")))
         except EchoMQError as error:

@@ -22,15 +22,16 @@ def is_async(function: object) -> bool:
 def yields(function: Callable[..., object]) -> bool:
     """Return whether `function` is a plain or async generator function, possibly behind decorators or `partial`."""
     try:
-        inner: object = inspect.unwrap(function, stop=_is_generator_function)
+        inner: object = inspect.unwrap(function, stop=is_generator_function)
     except ValueError:  # a proxy that has every attribute seems to wrap functions without end
         return False
     if isinstance(inner, partial):
         return yields(inner.func)
-    return _is_generator_function(inner) or _is_generator_function(inspect.unwrap(type(inner).__call__))
+    return is_generator_function(inner) or is_generator_function(inspect.unwrap(type(inner).__call__))
 
 
-def _is_generator_function(function: object) -> bool:
+def is_generator_function(function: object) -> bool:
+    """Return whether `function` itself is a plain or async generator function."""
     return inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
 
 

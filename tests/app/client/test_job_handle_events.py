@@ -74,7 +74,7 @@ async def test_each_state_change_is_reported_once_when_events_are_enabled(server
     with EchoMQ(server.url, default_queue=queue, events=True) as mq:
         failed = list[int]()
 
-        @mq.job(name="works", backoff=lambda failures: 1)
+        @mq.job(name="works", backoff=[0.001])
         async def works() -> None:
             if not failed:
                 failed.append(1)

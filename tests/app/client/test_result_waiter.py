@@ -409,7 +409,7 @@ def test_forked_child_waits_for_a_result_on_a_new_subscription(
 
 
 async def test_a_failure_has_the_text_of_the_workers_traceback(mq: EchoMQ, working) -> None:
-    @mq.job(name="fails", max_attempts=2, backoff=lambda failures: 1)
+    @mq.job(name="fails", max_attempts=2, backoff=0.001)
     async def fails(what: str) -> int:
         raise ValueError(f"no\n{what}")
 

@@ -1,18 +1,19 @@
-"""Callbacks are enqueued atomically with their job's outcome, in its queue, with a record of what happened."""
+"""Callbacks are enqueued atomically with their job's outcome, with a record of what happened."""
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from contextlib import nullcontext
 from datetime import timedelta
 from typing import Any
 
 import pytest
 
-from echomq import Discard, EchoMQ, Every, Failure, Snooze, Success, Worker, jobs
+from echomq import Cancel, Discard, EchoMQ, Every, Failure, Snooze, Success, Worker, chain, current_job, jobs, may_fail
 from echomq.errors import JobDefinitionError
-from support.apps import burst, envelope
-from support.consumer_scene import until
+from echomq.protocol.keys import keys
+from support.apps import burst, envelope, orphaned
 from support.servers import Server, wait_until
 
 
@@ -53,7 +54,7 @@ def test_on_failure_runs_after_each_failure_and_on_dead_after_the_last(
     def work(n: int) -> None:
         raise ValueError(n)
 
-    job = followed(mq, work, max_attempts=2, backoff=lambda failures: 1).enqueue(5)
+    job = followed(mq, work, max_attempts=2, backoff=0.001).enqueue(5)
     burst(mq)
     wait_until(lambda: len(received) == 3 or burst(mq))
     first, *last = received
@@ -86,7 +87,7 @@ def test_error_with_lone_surrogate_reaches_callbacks_escaped(
     assert all("caf\\udce9" in each.error and each.dead for each in received)
 
 
-def test_on_dead_runs_for_cancelled_and_expired_jobs(mq: EchoMQ, received: list[Any]) -> None:
+def test_on_dead_runs_for_an_expired_job_but_not_for_a_cancelled_one(mq: EchoMQ, received: list[Any]) -> None:
     work = followed(mq, lambda n: None)
     waits = work.after(hours=1).enqueue(1)
     waits.cancel("not wanted")
@@ -95,7 +96,6 @@ def test_on_dead_runs_for_cancelled_and_expired_jobs(mq: EchoMQ, received: list[
     wait_until(lambda: mq.server_ms() > envelope(mq, late)["expires_ms"], what="it has expired")
     burst(mq)
     assert {(each.id, each.attempt, each.error.split(":")[0], tuple(each.args)) for each in received} == {
-        (waits.id, 0, "cancelled", (1,)),
         (late.id, 1 if received[-1].attempt else 0, "expired", (2,)),
     }
     assert all(each.dead for each in received)
@@ -122,26 +122,85 @@ def test_on_dead_runs_when_a_job_exceeds_max_stalled(
     )
 
 
-async def test_idle_worker_runs_on_dead_as_soon_as_a_job_is_cancelled(mq: EchoMQ, received: list[Any], working) -> None:
-    work = followed(mq, lambda n: None)
-    async with working() as worker:
-        await until(lambda: worker.consumers and worker.consumers[0].parked.count)
-        job = await work.after(hours=1).aenqueue(1)
-        await job.acancel()
-        await until(lambda: received)
-    assert received[0].id == job.id
+@pytest.mark.parametrize("host", ["worker", "eager"])
+def test_on_dead_runs_for_no_kind_of_cancellation(mq: EchoMQ, received: list[Any], host: str) -> None:
+    released = []
+    parent, release = mq.job(name="parent", on_dead="failure")(lambda: None), mq.job(name="release")(released.append)
+
+    @mq.job(name="child", on_dead="failure")
+    def child(how: str) -> None:
+        if how == "discards after a request":
+            mq.cancel(current_job().id)
+        raise {"cancels": Cancel("paid"), "snoozes": Snooze(3_600)}.get(how, Discard(how))
+
+    with mq.eager() if host == "eager" else nullcontext():
+        chain(child.s("cancels"), parent.s(), parent.s()).enqueue()
+        chain(may_fail(child.s("cancels")), release.s("always")).enqueue()
+        child.enqueue("snoozes").cancel()
+        failed = chain(child.s("fails"), parent.s()).enqueue()
+        if host == "worker":
+            mq.job(name="gathers", on_dead="failure")(
+                lambda: current_job().gather("all", [child.s("cancels")])
+            ).enqueue()
+            chain(child.s("discards after a request"), parent.s()).enqueue()
+            burst(mq)
+    assert sorted(each.id for each in received) == sorted([failed.job.id, failed.children[0].job.id])
+    assert released == ["always"]
 
 
-def test_callback_is_enqueued_in_the_queue_of_the_triggering_job(mq: EchoMQ, queue: str) -> None:
-    seen: list[str] = []
+def test_callback_that_an_earlier_release_owes_for_a_cancelled_job_still_runs(
+    mq: EchoMQ, server: Server, queue: str, received: list[Any]
+) -> None:
+    job = followed(mq, lambda: None).enqueue()
+    job.cancel()
+    with server.client() as client:
+        entry = "\0".join([job.id, "0", "0", "0", str(client.now_ms()), "9", 'cancelled{"v":1,"job":"work"}'])
+        client.execute("RPUSH", keys(queue).owed, entry)
+    burst(mq)
+    assert [(each.id, each.error) for each in received] == [(job.id, "cancelled")]
 
-    @mq.job(name="elsewhere", queue=f"{queue}-other")
-    def elsewhere(reported: Success) -> None:
-        seen.append(reported.queue)
 
-    mq.job(name="work", on_success=elsewhere)(lambda: None).enqueue()
-    burst(mq, queues=[queue])
+@pytest.mark.parametrize("host", ["worker", "eager"])
+@pytest.mark.parametrize("given", ["as a job", "by name", "with options", "with the send"])
+@pytest.mark.parametrize("named", [None, "default", "mail"])
+def test_callback_runs_in_the_queue_that_it_names_or_else_in_that_of_its_job(
+    mq: EchoMQ, queue: str, host: str, given: str, named: str | None
+) -> None:
+    seen, queues = [], {None: None, "default": queue, "mail": f"{queue}-mail"}
+    notify = mq.job(name="notify", queue=queues[named])(lambda success: seen.append(current_job().queue))
+    callback = {"as a job": notify, "by name": "notify", "with options": notify.options(priority=1)}.get(given)
+    convert = mq.job(name="convert", queue=f"{queue}-video", on_success=callback)(lambda: None)
+    with mq.eager() if host == "eager" else nullcontext():
+        convert.options(on_success=None if callback else notify).enqueue()
+        if host == "worker":
+            burst(mq)
+    assert seen == [queues[named] or f"{queue}-video"]
+
+
+def test_queue_in_a_callbacks_options_overrides_that_of_its_definition(mq: EchoMQ, queue: str) -> None:
+    seen = []
+    notify = mq.job(name="notify", queue=f"{queue}-mail")(lambda success: seen.append(current_job().queue))
+    mq.job(name="convert", on_success=notify.options(queue=queue))(lambda: None).enqueue()
+    burst(mq)
     assert seen == [queue]
+
+
+@pytest.mark.parametrize("known_by", ["the sender's code", "the sender's remote job", "the worker's remote job"])
+def test_callback_reaches_its_queue_although_the_worker_lacks_its_code(
+    mq: EchoMQ, server: Server, queue: str, known_by: str
+) -> None:
+    mail = f"{queue}-other"
+    mq.job(name="convert")(lambda: None)
+    with EchoMQ(server.url, default_queue=queue) as sender:
+        if known_by == "the sender's code":
+            callback = sender.job(name="notify", queue=mail)(lambda success: None)
+        elif known_by == "the sender's remote job":
+            callback = sender.remote("notify", queue=mail)
+        else:
+            callback = mq.remote("notify", queue=mail).name
+        sender.remote("convert").options(on_success=callback).enqueue()
+    burst(mq, queues=[queue])
+    assert mq.queue(mail).info().pending == 1
 
 
 def test_unannotated_callback_receives_a_plain_dict(mq: EchoMQ, queue: str) -> None:
@@ -285,10 +344,9 @@ def test_per_send_callbacks_override_the_job_defaults_individually(server: Serve
     assert sorted(told) == ["a:won", "b:died", "b:failed", "d:usual", "d:won", "e:died"]
 
 
-def test_per_send_on_dead_runs_when_a_pending_job_is_cancelled(mq: EchoMQ, received: list[Any]) -> None:
+def test_per_send_on_dead_runs_when_a_job_dies_outside_a_run(mq: EchoMQ, received: list[Any]) -> None:
     mq.job(name="usual")(lambda record: received.append("the job's own"))
-    job = mq.job(name="work", on_dead="usual")(lambda: None).options(on_dead="failure").enqueue()
-    job.cancel()
+    job = orphaned(mq.job(name="work", on_dead="usual")(lambda: None).options(on_dead="failure").s())
     burst(mq)
     assert [(each.id, each.dead) for each in received] == [(job.id, True)]
 

@@ -108,7 +108,7 @@ def test_remote_callback_is_enqueued_in_its_own_queue_and_lane(mq: EchoMQ, queue
     assert [(job.name, job.lane) for job in mq.inspect.jobs(f"{queue}-far")] == [("far", "api")]
 
 
-@pytest.mark.parametrize("death", ["cancelled", "expired", "child", "unknown"])
+@pytest.mark.parametrize("death", ["expired", "child", "unknown"])
 def test_workers_default_on_dead_callback_runs_even_if_the_sender_declares_none(
     server: Server, queue: str, death: str
 ) -> None:
@@ -127,8 +127,6 @@ def test_workers_default_on_dead_callback_runs_even_if_the_sender_declares_none(
             sent.children[0].job.remove()
         else:
             job = work.options(expires=0.001 if death == "expired" else None).enqueue(17)
-        if death == "cancelled":
-            job.cancel()
         with server.client() as client:
             sent_ms = client.now_ms()
             wait_until(lambda: client.now_ms() > sent_ms + 2)

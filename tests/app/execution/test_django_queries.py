@@ -60,7 +60,7 @@ def report(way: str):
         with transaction.atomic():
             sql("update report set status = status || ' ' || %s", way)
 
-mq.job(name="times out", **limited)(report)
+mq.job(name="times out", **times_out)(report)
 mq.job(name="is cancelled", **cleans)(report)
 """
 
@@ -114,7 +114,7 @@ def test_timeout_that_is_caught_inside_atomic_saves_no_cursor_and_runs_no_callba
     start, interrupt, mq, postgres, tmp_path
 ):
     start("""
-@mq.job(name="catches inside", **limited)
+@mq.job(name="catches inside", **times_out)
 def catches_inside():
     rows = current_job().cursor("rows", 0)
     with transaction.atomic():
@@ -131,7 +131,7 @@ def catches_inside():
 
 def test_timeout_that_is_caught_inside_a_copy_block_leaves_the_rest_of_the_copy_to_the_block(start, interrupt, mq):
     start("""
-@mq.job(name="reads on", **limited)
+@mq.job(name="reads on", **times_out)
 def reads_on():
     with slow_copy(5_000_000) as rows:
         try:

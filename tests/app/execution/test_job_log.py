@@ -55,7 +55,7 @@ def raising(error: BaseException | None) -> Any:
 def test_each_outcome_logs_one_line_with_level_and_job_fields(
     mq: EchoMQ, queue: str, lines, error: Any, level: str, outcome: str
 ) -> None:
-    job = mq.job(name="work", backoff=lambda failures: 3_600_000)(raising(error)).enqueue()
+    job = mq.job(name="work", backoff=3_600)(raising(error)).enqueue()
     burst(mq)
     (line,) = told(lines)
     assert (line.levelname, line.outcome, line.job_id, line.job_name, line.queue) == (
@@ -192,7 +192,7 @@ def test_lateness_is_omitted_for_jobs_sent_with_dedup_replace(mq: EchoMQ, lines)
 
 
 def test_lateness_is_logged_only_for_the_first_run(mq: EchoMQ, lines) -> None:
-    mq.job(name="work", max_attempts=2, backoff=lambda failures: 1)(raising(ValueError())).enqueue()
+    mq.job(name="work", max_attempts=2, backoff=0.001)(raising(ValueError())).enqueue()
     while len(told(lines)) < 2:
         burst(mq)
     first, second = lateness(lines)

@@ -394,17 +394,20 @@ def test_lifespan_with_a_required_app_parameter_fails_the_start_and_names_it(mq:
 
 
 @pytest.mark.parametrize("kind", ["startup", "shutdown"])
-@pytest.mark.parametrize("form", FORMS)
-def test_hook_that_yields_is_not_run_and_logs_a_warning(kind: str, form: str, caplog: pytest.LogCaptureFixture) -> None:
-    mq, steps = EchoMQ(), list[str]()
-    getattr(mq, f"on_{kind}")(functions_that_yield(steps)[form])
-    assert (state_of_a_job(mq), steps) == ({}, [])
-    (message,) = warned(caplog)
-    assert f"{kind} hook" in message
-    assert "@mq.lifespan" in message
+@pytest.mark.parametrize("form", [form for form in FORMS if "passes" not in form])
+def test_hook_that_yields_is_refused_when_it_is_registered(kind: str, form: str) -> None:
+    with pytest.raises(InvalidInputError, match=f"the {kind} hook .* yields.*@mq.lifespan"):
+        getattr(EchoMQ(), f"on_{kind}")(functions_that_yield([])[form])
 
 
-def test_hooks_that_work_get_no_warning_about_yielding(caplog: pytest.LogCaptureFixture) -> None:
+def test_startup_hook_whose_decorator_passes_its_generator_on_stops_the_start() -> None:
+    mq = EchoMQ()
+    mq.on_startup(functions_that_yield([])["decorator that passes the generator on"])
+    with pytest.raises(StartupError, match=r"the startup hook .*plain yields.*@mq.lifespan"):
+        state_of_a_job(mq)
+
+
+def test_hook_whose_decorator_runs_its_generator_is_accepted(caplog: pytest.LogCaptureFixture) -> None:
     mq, steps = EchoMQ(), list[str]()
     generator = functions_that_yield(steps)["generator"]
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from echomq import EchoMQ, Failure, Fixed, Worker, telemetry
+from echomq import EchoMQ, Failure, Worker, telemetry
 from echomq.app.errors import split_traceback
 from echomq.app.execution import repeated_errors
 from echomq.app.execution.repeated_errors import WHOLE_PER_MINUTE, RepeatedErrors
@@ -17,7 +17,7 @@ from echomq.runtime.outcomes import Retry
 from support.servers import Server
 from support.subprocesses import NOTING, Process
 
-HOUR = Fixed(3_600_000)
+HOUR = 3_600
 SHORTENED = "... shortened"
 
 
@@ -129,7 +129,7 @@ from echomq.app.execution import repeated_errors
 
 repeated_errors.WHOLE_PER_MINUTE, repeated_errors._MINUTE_S = 2, 3_600
 
-@mq.job(process=True, max_attempts=2, backoff=Fixed(3_600_000))
+@mq.job(process=True, max_attempts=2, backoff=3_600)
 def load() -> None:
     import json
     json.loads("x")

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from echomq import Discard, EchoMQ, Failure, InvalidInputError
+from support.apps import orphaned
 from support.servers import Server
 
 
@@ -41,7 +42,7 @@ def test_default_on_dead_runs_for_every_dead_job_except_itself(server: Server) -
         work.after(hours=1).enqueue("cancelled").cancel()
         mq.drain_blocking(retries=True)
     assert runs == {"app": 2, "send": 3}
-    assert sorted(told) == [("work", ["app"]), ("work", ["cancelled"]), ("work", ["send"])]
+    assert sorted(told) == [("work", ["app"]), ("work", ["send"])]
 
 
 def test_option_conflict_error_mentions_the_app_default() -> None:
@@ -54,11 +55,11 @@ def fails_to_alert(failure: Failure) -> None:
 
 
 def test_default_on_dead_callback_does_not_trigger_itself_under_another_import_path(server: Server) -> None:
-    mq = EchoMQ(on_dead=f"{'.'.join(Path(__file__).with_suffix('').parts[-4:])}.fails_to_alert")
+    mq = EchoMQ(on_dead=f"{'.'.join(Path(__file__).with_suffix('').parts[-5:])}.fails_to_alert")
     alert = mq.job(fails_to_alert)
     assert alert.defaults.callbacks.on_dead is None
     with mq.testing(server.url):
-        mq.job(name="work")(lambda: None).enqueue().cancel()
+        orphaned(mq.job(name="work")(lambda: None).s())
         assert [run.name for run in mq.drain_blocking().runs] == [alert.name]
 
 

@@ -10,7 +10,6 @@ import pytest
 
 from echomq import (
     EchoMQ,
-    Fixed,
     FlowJobs,
     State,
     chain,
@@ -196,7 +195,7 @@ async def test_retried_parent_receives_the_same_child_results(mq, working) -> No
     async def one() -> int:
         return 1
 
-    @mq.job(name="flaky", backoff=Fixed(1))
+    @mq.job(name="flaky", backoff=[0.001])
     async def flaky(value: int) -> int:
         seen.append(value)
         if len(seen) == 1:

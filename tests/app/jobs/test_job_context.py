@@ -92,7 +92,7 @@ async def test_concurrent_jobs_each_see_their_own_current_job(mq: EchoMQ, workin
 async def test_attempt_number_is_failures_plus_one(mq: EchoMQ, working) -> None:
     seen = list[tuple[int, int]]()
 
-    @mq.job(name="work", backoff=lambda n: 1)
+    @mq.job(name="work", max_attempts=3, backoff=0.001)
     async def work() -> None:
         job = current_job()
         seen.append((job.attempt, job.failures))
@@ -269,7 +269,7 @@ async def test_progress_and_log_can_be_read_while_the_job_runs(mq: EchoMQ, queue
 async def test_job_log_keeps_only_the_newest_lines_by_default(mq: EchoMQ, queue: str, working) -> None:
     ended = asyncio.Event()
 
-    @mq.job(name="work", backoff=lambda n: 3_600_000)
+    @mq.job(name="work", backoff=3_600)
     async def work() -> None:
         job = current_job()
         await asyncio.gather(*(job.alog(str(n)) for n in range(KEEP_LINES + 5)))

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from echomq import EchoMQ, Fixed, InvalidInputError
+from echomq import EchoMQ, InvalidInputError
+from echomq.app.default_names import job_name, script_module
 from echomq.app.errors import JobDefinitionError
-from echomq.app.jobs.default_names import job_name, script_module
 from echomq.errors import QueueNameError
 
 
@@ -214,8 +214,3 @@ def test_echomq_url_variable_is_used_when_the_code_names_no_server(monkeypatch: 
     assert "embedded server in /tmp/x" in repr(EchoMQ(home="/tmp/x"))
     monkeypatch.delenv("ECHOMQ_URL")
     assert "embedded server" in repr(EchoMQ())
-
-
-def test_backoff_accepts_a_policy_object_or_a_function(mq: EchoMQ) -> None:
-    assert mq.job(name="a", backoff=Fixed(5))(lambda: None).defaults.backoff == Fixed(5)
-    assert mq.job(name="b", backoff=lambda n: n)(lambda: None).defaults.max_attempts == 3

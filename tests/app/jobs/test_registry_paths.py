@@ -34,22 +34,38 @@ def imported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Imported:
 
 
 @pytest.mark.parametrize("file", ["src/shop/tasks.py", "src/shop/tasks/__init__.py"])
-def test_worker_runs_jobs_sent_under_any_import_path_of_their_file(
+def test_worker_runs_jobs_sent_under_a_longer_import_path_of_their_file(
     mq: EchoMQ, server: Server, imported: Imported, file: str
 ) -> None:
     mq.job(imported(file, "shop.tasks"))
     with EchoMQ(server.url, default_queue=mq.default_queue) as sender:
-        sent = [sender.job(imported(file, name)).enqueue() for name in ("tasks", "src.shop.tasks")]
+        sent = [sender.job(imported(file, name)).enqueue() for name in ("shop.tasks", "src.shop.tasks")]
         burst(mq)
         assert [job.get(10) for job in sent] == ["shop.tasks"] * 2
     assert list(mq.names) == ["shop.tasks.hello"]
 
 
+def test_only_src_may_be_missing_from_a_name(mq: EchoMQ, imported: Imported) -> None:
+    shop = mq.job(imported("src/shop/tasks.py", "src.shop.tasks"))
+    mq.job(imported("billing/tasks.py", "billing.tasks"))
+    assert [mq.names.get(name) for name in ("shop.tasks.hello", "tasks.hello")] == [shop, None]
+
+
+def test_job_of_a_shorter_module_name_runs_only_if_that_name_is_an_alias(mq: EchoMQ, imported: Imported) -> None:
+    hello = imported("billing/tasks.py", "billing.tasks")
+    mq.job(hello)
+    job = mq.remote("tasks.hello").enqueue()
+    burst(mq, unknown_patience=0)
+    assert "`aliases`" in job.info().error
+    mq.job(aliases=["tasks.hello"])(hello)
+    job.retry()
+    burst(mq)
+    assert job.get(0) == "billing.tasks"
+
+
 def test_ambiguous_import_path_resolves_to_no_job(mq: EchoMQ, imported: Imported) -> None:
     shop = mq.job(imported("src/shop/tasks.py", "shop.tasks"))
-    assert mq.names.get("tasks.hello") is shop
-    mq.job(imported("src/mail/tasks.py", "mail.tasks"))
-    assert (mq.names.get("tasks.hello"), mq.names.get("src.shop.tasks.hello")) == (None, shop)
+    assert mq.names.get("src.shop.tasks.hello") is shop
     mq.remote("src.shop.tasks.hello", queue="theirs")
     assert mq.names.get("src.shop.tasks.hello") is None
     assert mq.names.get("other.shop.tasks.hello") is None
@@ -76,6 +92,6 @@ def test_schedule_keeps_its_next_run_when_the_import_path_changes(
 
 
 def test_import_path_aliases_are_not_reported_as_unknown_names() -> None:
-    workers: Any = [SimpleNamespace(alive=True, jobs=("shop.tasks.hello", "send"))]
-    names = ["tasks.hello", "src.shop.tasks.hello", "mail.tasks.hello", "hello", "mail.send"]
-    assert unknown_names(names, workers) == ["mail.tasks.hello", "hello", "mail.send"]
+    workers: Any = [SimpleNamespace(alive=True, jobs=("shop.tasks.hello", "send", "src.bills.send"))]
+    names = ["tasks.hello", "src.shop.tasks.hello", "mail.tasks.hello", "hello", "mail.send", "bills.send"]
+    assert unknown_names(names, workers) == ["tasks.hello", "mail.tasks.hello", "hello", "mail.send"]

@@ -80,8 +80,9 @@ def test_remote_job_rejects_local_execution_and_invalid_input(mq: EchoMQ) -> Non
             job(17)
         with mq.eager(), pytest.raises(EagerError, match=r"the remote job 'reports\.make' needs a server"):
             job.enqueue(17)
-        with pytest.raises(JobDefinitionError, match="a callback runs in the queue of the job that it follows"):
-            mq.job(name="own", on_dead=job)(lambda: None)
+    with pytest.raises(JobDefinitionError, match="the remote job 'alert', which names no queue"):
+        mq.job(name="own", on_dead=mq.remote("alert"))(lambda: None)
+    mq.job(name="own", on_dead=mq.remote("alert").options(queue="pager"))(lambda: None)
     with pytest.raises(SerializationError, match="does not fit its annotation"):
         typed.s("seventeen")
     with pytest.raises(InvalidInputError, match="the name of a job"):

@@ -14,7 +14,6 @@ from echomq import (
     Cancelled,
     Discard,
     EchoMQ,
-    Fixed,
     InvalidInputError,
     Job,
     Retry,
@@ -35,7 +34,7 @@ class TooManyError(ConnectionError):
 def once(mq: EchoMQ, raises: Callable[[], object], **options: Any) -> tuple[State, dict[str, str]]:
     """Return the state and row of a job that ran once and raised."""
 
-    @mq.job(name="work", **{"backoff": Fixed(HOUR_MS)} | options)
+    @mq.job(name="work", **{"backoff": [3_600]} | options)
     async def work() -> None:
         raises()
 

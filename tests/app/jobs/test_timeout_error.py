@@ -43,7 +43,7 @@ def exists():
 def log():
     logging.StreamHandler().handle(logging.makeLogRecord({"msg": Hangs()}))
 
-@mq.job(name="calls", **limited)
+@mq.job(name="calls", **times_out)
 def calls(way: str):
     try:
         globals()[way]()
@@ -103,7 +103,7 @@ async def in_group():
     async with asyncio.TaskGroup() as group:
         group.create_task(blocks())
 
-mq.job(name="group", discard_on=TimeoutError, **limited | dict(max_attempts=2))(lambda: asyncio.run(in_group()))
+mq.job(name="group", discard_on=TimeoutError, **times_out | dict(max_attempts=2))(lambda: asyncio.run(in_group()))
 """
     job = mq.remote("group").enqueue()
     assert start(more, "--burst").wait() == 0
@@ -114,7 +114,7 @@ mq.job(name="group", discard_on=TimeoutError, **limited | dict(max_attempts=2))(
 @pytest.mark.slow
 def test_cancel_raises_cancelled_in_a_function_that_has_a_timeout_error(start, mq, tmp_path):
     more = """
-@mq.job(name="hangs", **limited | dict(timeout=3600))
+@mq.job(name="hangs", **times_out | dict(timeout=3600))
 def hangs():
     try:
         hang()
@@ -128,22 +128,6 @@ def hangs():
     job.cancel()
     assert worker.wait() == 0
     assert (said_in(tmp_path), job.state()) == (["Cancelled", "hook Cancelled False"], "dead")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("unchosen", [(), ("first", "second")])
-def test_starting_worker_warns_once_of_all_jobs_with_cleanup_but_no_timeout_error(start, unchosen):
-    more = f"""
-for name in {unchosen}:
-    mq.job(name=name, **cleans)(hang)
-mq.job(name="silenced", timeout_error=TimeoutError, **cleans)(hang)
-mq.job(name="recommended", **limited)(hang)
-mq.job(name="killed", process=True, timeout=1)(hang)
-"""
-    worker = start(more, "--burst")
-    assert worker.wait() == 0
-    warnings = [line for line in worker.log.splitlines() if "timeout_error" in line]
-    assert [": first, second." in line for line in warnings] == ([True] if unchosen else [])
 
 
 @pytest.mark.parametrize(
@@ -181,5 +165,5 @@ def test_option_is_refused_without_cleanup_and_on_a_batch_function():
 @pytest.mark.parametrize("option", ["retry_on", "discard_on"])
 def test_retry_filter_that_could_never_match_the_timeout_is_refused(option):
     with pytest.raises(JobDefinitionError, match=f"{option}.*TimeLimitExceeded.*TimeoutError"):
-        EchoMQ().job(timeout_error=TimeLimitExceeded, **{option: TimeLimitExceeded}, **CLEANS)
+        EchoMQ().job(**{option: TimeLimitExceeded}, **CLEANS)
     EchoMQ().job(timeout_error=TimeLimitExceeded, **{option: (TimeLimitExceeded, TimeoutError)}, **CLEANS)

@@ -18,7 +18,7 @@ import pytest
 from echomq import Codec, EchoMQ, Failure, InvalidInputError, Job, State, jobs, metrics, mint
 from echomq.errors import EnvelopeError, PayloadTooLargeError, SerializationError
 from echomq.protocol.views import job_walk
-from support.apps import burst
+from support.apps import burst, orphaned
 from support.servers import Server
 
 
@@ -242,7 +242,7 @@ def test_callback_unknown_to_the_worker_is_still_encoded_by_the_codec(server: Se
     buried: list[Failure] = []
     with app(server, queue, sealed) as newer:
         newer.job(name="work", on_dead="buried", max_attempts=1)(lambda secret: None)
-        newer.jobs["work"].after(hours=1).enqueue("x marks the spot").cancel()
+        orphaned(newer.jobs["work"].s("x marks the spot"))
     with app(server, queue, sealed) as older:
         older.job(name="work")(lambda secret: None)
         burst(older, unknown_patience=timedelta(hours=1))
@@ -264,13 +264,13 @@ def test_callback_unknown_to_the_worker_is_still_encoded_by_the_codec(server: Se
 def test_callback_unknown_to_the_worker_drops_its_args_to_fit_max_payload(server: Server, queue: str) -> None:
     with app(server, queue, max_payload=2_000) as mq:
         mq.job(name="work", on_dead="buried")(lambda text: None)
-        mq.jobs["work"].after(hours=1).enqueue("x" * 1_500).cancel("y" * 600)
+        orphaned(mq.jobs["work"].s("x" * 1_850))
     with app(server, queue, max_payload=2_000) as mq:
         mq.job(name="work")(lambda text: None)
         burst(mq, unknown_patience=timedelta(hours=1))
         ((_, waits),) = mq.run(job_walk.read(queue, "scheduled", count=100)).jobs
     (told,) = json.loads(waits.payload)["args"]
-    assert (told["error"], told["args"]) == (f"cancelled: {'y' * 600}", None)
+    assert (told["name"], told["args"]) == ("work", None)
 
 
 def test_info_decodes_arguments_only_on_request(server: Server, queue: str) -> None:

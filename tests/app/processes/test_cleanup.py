@@ -58,7 +58,7 @@ def blocks(way: str, _=Depends(resource)):
 def catches():
     try:
         hang()
-    except TimeoutError as error:
+    except TimeLimitExceeded as error:
         return str(error)
 
 @mq.job(name="yields", **times_out)
@@ -66,14 +66,14 @@ def yields():
     yield "first"
     try:
         hang()
-    except TimeoutError:
+    except TimeLimitExceeded:
         yield "last"
 
 @mq.job(name="discards", **times_out)
 def discards():
     try:
         hang()
-    except TimeoutError:
+    except TimeLimitExceeded:
         raise Discard("too slow")
 """
     blocked = [mq.remote("blocks").enqueue(way) for way in ("sleep", "socket", "subprocess", "loop")]
@@ -104,8 +104,8 @@ def build():
     try:
         say("began")
         hang()
-    except Exception as error:
-        say(f"{{type(error).__name__}}: {{error}}")
+    except BaseException as error:
+        say(f"{{type(error).__name__}}: {{error}}".replace("TimeLimitExceeded", "TimeoutError"))
         wait_for("go")
         raise
 
@@ -135,7 +135,7 @@ def stubborn():
     while True:
         try:
             hang()
-        except Exception:
+        except BaseException:
             pass
 
 @mq.on_startup
@@ -179,7 +179,7 @@ def build(returns: bool):
 def test_job_stays_active_until_its_interrupted_process_has_ended_with_its_group(
     start, mq, said, tmp_path, cause, state
 ):
-    options = f"options = {'limited' if cause == 'timeout' else 'cleans'} | dict(max_attempts=2, backoff=3600)"
+    options = f"options = {'times_out' if cause == 'timeout' else 'cleans'} | dict(max_attempts=2, backoff=3600)"
     job = mq.remote("build").enqueue(state == "completed")
     worker = start(options + SLOW_SHUTDOWN)
     wait_until(lambda: noted(tmp_path / "ran"))
@@ -201,7 +201,7 @@ def test_shutdown_hook_that_outlasts_the_cleanup_is_killed_and_the_result_stands
 from echomq.app.processes.cleanup import Cleanup
 # The function may take as long as a busy machine needs, and so leaves its hooks no time.
 Cleanup._end_function = lambda self, process, cause, _, end=Cleanup._end_function: end(self, process, cause, 1e99)
-options = limited | dict(cleanup=0.01)
+options = times_out | dict(cleanup=0.01)
 """
     job = mq.remote("build").enqueue(True)
     worker = start(more + SLOW_SHUTDOWN)
@@ -220,7 +220,7 @@ def test_outcome_stands_if_the_worker_stops_while_the_process_is_replaced(
 from echomq.app.processes import process_pool
 from echomq.runtime.consumer import shutdown
 process_pool.CANCEL_S = shutdown.CANCEL_S = 600
-options = {"limited" if cause == "timeout" else "cleans"}
+options = {"times_out" if cause == "timeout" else "cleans"}
 """
     job = mq.remote("build").enqueue(state == "completed")
     worker = start(more + SLOW_SHUTDOWN, "--grace=0" if signals == 1 else "--grace=600")
@@ -247,7 +247,7 @@ def test_timeout_is_raised_although_c_code_has_replaced_the_signal_handler(start
     more = """
 import ctypes, signal
 
-@mq.job(name="reads", **limited)
+@mq.job(name="reads", **times_out)
 def reads():
     libc = ctypes.CDLL(None)
     libc.signal(int(signal.SIGURG), libc.getpid)  # like Go's handler, this one restarts system calls
@@ -276,7 +276,7 @@ def keep_once_interrupted(self, item, keep=_RunOutput._keep):
 
 _RunOutput._keep = keep_once_interrupted
 
-@mq.job(name="yields", **{"limited" if cause == "timeout" else "cleans"})
+@mq.job(name="yields", **{"times_out" if cause == "timeout" else "cleans"})
 def yields():
     try:
         yield "first"
@@ -304,7 +304,7 @@ def test_flow_continues_only_after_a_child_that_catches_its_timeout(start, mq):
 def child(catches: bool) -> str:
     try:
         hang()
-    except TimeoutError:
+    except TimeLimitExceeded:
         if not catches:
             raise
     return "partial"
@@ -470,7 +470,7 @@ mq.job(name="hangs", **times_out)(hang)
 @pytest.mark.slow
 def test_drain_of_a_test_interrupts_the_function(tmp_path, monkeypatch, server, queue):
     name = f"tasks_{queue.replace('-', '_')}"
-    more = "@mq.job(**times_out)\ndef catches():\n    try: hang()\n    except TimeoutError: return 'caught'\n"
+    more = "@mq.job(**times_out)\ndef catches():\n    try: hang()\n    except TimeLimitExceeded: return 'caught'\n"
     (tmp_path / f"{name}.py").write_text(TASKS + more)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setenv("ECHOMQ_URL", server.url)

@@ -81,7 +81,7 @@ def test_advance_also_makes_retries_and_snoozed_jobs_due(scene: Scene) -> None:
     mq = scene.mq
     runs: list[str] = []
 
-    @mq.job(name="fails", backoff=lambda _: 600_000)
+    @mq.job(name="fails", backoff=[600])
     def fails() -> None:
         runs.append("fails")
         if len(runs) < 3:

@@ -141,7 +141,7 @@ def test_raise_errors_reraises_the_original_exception_or_an_exception_group(mq: 
 def test_drain_skips_retry_backoff_only_with_retries_true(mq: EchoMQ) -> None:
     tries: list[int] = []
 
-    @mq.job(name="flaky", backoff=lambda _: 3_600_000, max_attempts=5)
+    @mq.job(name="flaky", backoff=3_600, max_attempts=5)
     def flaky(until: int) -> int:
         tries.append(current_job().attempt)
         if len(tries) < until:

@@ -124,7 +124,7 @@ async def test_blocking_enqueue_on_a_running_event_loop_works_and_warns(mq: Echo
 def test_failed_job_is_retried_without_backoff_until_dead(mq: EchoMQ) -> None:
     attempts: list[int] = []
 
-    @mq.job(name="flaky", max_attempts=4, backoff=lambda _: 3_600_000)
+    @mq.job(name="flaky", max_attempts=4, backoff=3_600)
     async def flaky(until: int) -> int:
         attempts.append(current_job().attempt)
         if len(attempts) == 2:

@@ -60,6 +60,8 @@ EXPECTED = {
     "exits": Expected("dead: SystemExit: 3", hook="error SystemExit, final"),
     "snoozes": Expected("scheduled: 0 failures", hook="error Snooze, runs again"),
     "discards": Expected("dead: discarded: no use", hook="error Discard, final"),
+    "returns Snooze": Expected("scheduled: 0 failures", hook="error Snooze, runs again"),
+    "returns Discard": Expected("dead: discarded: no use", hook="error Discard, final"),
     "group snoozes": Expected("scheduled: 0 failures", hook=GROUP_RUNS_AGAIN),
     "group discards": Expected("dead: discarded: no use", hook=GROUP_IS_FINAL),
     "group cancels": Expected("dead: cancelled: no use", hook=GROUP_IS_FINAL),
@@ -81,7 +83,14 @@ FIRST_OF_TWO_ATTEMPTS = {
     "group retries once": Expected("", hook=GROUP_RUNS_AGAIN),
     "group disagrees once": Expected("", hook=GROUP_RUNS_AGAIN),
 }
-DEAD_AT_ONCE = ("discards", "is cancelled", "group discards", "group cancels", "group matches discard_on")
+DEAD_AT_ONCE = (
+    "returns Discard",
+    "discards",
+    "is cancelled",
+    "group discards",
+    "group cancels",
+    "group matches discard_on",
+)
 
 
 @dataclass
@@ -112,6 +121,8 @@ class Cell:
             return self.outcome in GROUPS
         if self.outcome in ("returns a count", "returns too many", "returns too few"):
             return "batch" in self.kind
+        if self.outcome in ("returns Snooze", "returns Discard"):
+            return "generator" not in self.kind  # it would be yielded
         if self.outcome == "is stopped":
             return self.host == "worker"
         if self.outcome in INTERRUPTIONS and "eager" in self.host:  # the sender waits, and no thread is timed
@@ -142,11 +153,9 @@ def in_a_thread(cell, expected):
     if cell.outcome == "is stopped":
         return replace(SUCCESS, end=expected.end)
     end = f"{expected.end}; its function still runs in its thread..."
-    if "batch" in cell.kind:  # its halves would repeat what it commits
-        return replace(expected, end=end, function=RETURNED)
     if "generator" in cell.kind:  # each `yield` checks
         return Expected(end, RETURNED, hook="error Cancelled, final")
-    return replace(SUCCESS, end=end)
+    return replace(expected, end=end, function=RETURNED)
 
 
 def expected_events(cell):

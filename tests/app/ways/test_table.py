@@ -41,12 +41,13 @@ from echomq.protocol.discovery import queues
 from echomq.protocol.keys import keys
 from support.apps import burst, live_worker
 from support.colliding_proxy import OTHER_STATES, CollidingProxy
+from support.deaths import kill
 from support.hours import span_from_now
 from support.raw import RawClient
 from support.servers import Server, wait_until
 from support.ways import (
-    CANCELLED,
     JOINS_LATER,
+    KILLED,
     OF_A_SEND,
     PARENT_EXISTS,
     WAYS,
@@ -289,12 +290,13 @@ def calls_back(cell: Cell) -> Steps:
     assert [record["id"] for record in cell.heard] == [job.id]
 
 
-@probe(CANCELLED, on_dead=LISTENER, lane=OWN)
-def calls_back_when_cancelled(cell: Cell) -> Steps:
+@probe(KILLED, on_dead=LISTENER, lane=OWN)
+def calls_back_after_a_death_outside_a_run(cell: Cell) -> Steps:
     yield from cell.send()
     cell.mq.lane(cell.name).pause()
     yield Wait.DRAIN
-    assert cell.mq.inspect.jobs(cell.mq.default_queue, lane=cell.name).cancel() == 1
+    (job,) = cell.mq.inspect.jobs(cell.mq.default_queue, lane=cell.name)
+    cell.mq.run(kill(job.queue, job.id))
     yield Wait.DRAIN
     assert [record["name"] for record in cell.heard] == [cell.name]
 

@@ -223,7 +223,7 @@ def test_unreachable_server_raises_connect_error_in_burst_mode() -> None:
 async def test_failed_job_is_retried_with_its_own_backoff(mq: EchoMQ, working, queue: str) -> None:
     times: list[int] = []
 
-    @mq.job(max_attempts=3, backoff=lambda failures: 20 * failures)
+    @mq.job(max_attempts=3, backoff=lambda failures: timedelta(milliseconds=20 * failures))
     async def flaky() -> None:
         times.append(time.time_ns() // 1_000_000)  # whole milliseconds, as the server counts
         if len(times) < 3:
@@ -292,7 +292,7 @@ def test_base_exception_in_a_job_fails_the_job_but_not_the_worker(
 def test_invalid_backoff_delay_is_logged_and_the_job_still_retries(
     mq: EchoMQ, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    @mq.job(backoff=lambda failures: -1 if failures == 1 else 3_600_000)  # a slow burst runs it again
+    @mq.job(backoff=lambda failures: timedelta(hours=-1 if failures == 1 else 1))  # a slow burst runs it again
     def fails() -> None:
         raise ValueError
 

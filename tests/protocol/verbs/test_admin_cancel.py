@@ -79,14 +79,14 @@ def test_cancelling_a_missing_job_returns_gone(scene: Scene) -> None:
     assert scene.dump() == {}
 
 
-def test_cancel_of_a_pending_job_is_published_to_workers_only_if_it_has_on_dead(server: Server, scene: Scene) -> None:
-    plain, with_callback = enqueue(scene), scene.mint()
-    scene.run(jobs.enqueue(scene.queue, with_callback, b'{"v":1,"job":"a","on_dead":"b"}'))
+def test_cancel_is_published_to_workers_only_if_the_job_is_active(server: Server, scene: Scene) -> None:
+    active, waiting = make_active(scene), scene.mint()
+    scene.run(jobs.enqueue(scene.queue, waiting, b'{"v":1,"job":"a","on_dead":"b"}'))
     with server.client() as listener:
         listener.execute("SUBSCRIBE", scene.keys.cancels)
-        for job_id in (plain, with_callback):
+        for job_id in (waiting, active):
             scene.run(admin.cancel_job(scene.queue, job_id))
-        assert json.loads(listener.receive()[2])["job"] == with_callback
+        assert json.loads(listener.receive()[2])["job"] == active
 
 
 @pytest.mark.parametrize("channel", ["cancels", "events"])  # for workers, and for `events()`
@@ -196,12 +196,12 @@ def test_cancelled_active_child_fails_its_parent(scene: Scene, way: str) -> None
     assert scene.row(parent)[b"last_error"].endswith(b"cancelled: stop")
 
 
-def test_cancelled_job_failing_its_last_attempt_keeps_the_failure_error(scene: Scene) -> None:
+def test_cancelled_job_failing_its_last_attempt_is_cancelled_and_keeps_its_error(scene: Scene) -> None:
     job_id = make_active(scene)
     scene.run(admin.cancel_job(scene.queue, job_id))
     call = jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="boom")
     assert scene.run(call) is RetryReply.DEAD
-    assert scene.row(job_id)[b"last_error"] == b"boom"
+    assert scene.row(job_id)[b"last_error"] == b"cancelled, after boom"
 
 
 def test_cancelled_job_does_not_count_toward_its_lane_limit(scene: Scene) -> None:

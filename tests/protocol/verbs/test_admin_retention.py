@@ -129,7 +129,8 @@ def test_chosen_job_is_spared_if_it_has_died_again_and_is_owed_a_callback(scene:
     keep(scene, 0, None)
     chosen = step_sparing(scene, budget=1).chosen
     scene.run(admin.reprocess_job(scene.queue, ids[1]))
-    scene.run(admin.cancel_job(scene.queue, ids[1]))
+    (again,) = scene.run(jobs.claim_many(scene.queue, 1)).jobs
+    scene.run(jobs.retry(scene.queue, again.id, again.attempts, delay_ms=0, max_attempts=1, error="e"))
     step_sparing(scene, chosen=chosen)
     assert dead_ids(scene) == [ids[1]]
 

@@ -146,7 +146,7 @@ def make_dead(scene: Scene, job_id: str) -> None:
     scene.run(jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="stalled"))
 
 
-DEATHS: dict[str, Callable[[Scene, str], None]] = {"sweep": lapse, "cancel": cancel, "retry": make_dead}
+DEATHS: dict[str, Callable[[Scene, str], None]] = {"sweep": lapse, "retry": make_dead}
 
 
 @pytest.mark.parametrize("group", [None, A], ids=["flat", "lane"])
@@ -155,10 +155,9 @@ def test_death_of_a_job_with_on_dead_records_an_owed_callback(scene: Scene, deat
     job_id = make_active(scene, ASKS, group)
     DEATHS[death](scene, job_id)
     (note,) = notes(scene)
-    error = "cancelled: stalled" if death == "cancel" else "stalled"
-    assert (note.id, note.attempts, note.error, note.payload) == (job_id, 1, error, ASKS)
+    assert (note.id, note.attempts, note.error, note.payload) == (job_id, 1, "stalled", ASKS)
     assert note.died_ms == int(scene.execute("HGET", scene.keys.job(job_id), "died_ms"))
-    assert (note.failures, note.stalled) == {"sweep": (0, 1), "cancel": (0, 0), "retry": (1, 0)}[death]
+    assert (note.failures, note.stalled) == {"sweep": (0, 1), "retry": (1, 0)}[death]
 
 
 @pytest.mark.parametrize("death", DEATHS)
@@ -182,6 +181,27 @@ def test_parent_failed_by_its_child_records_an_owed_callback(scene: Scene) -> No
     (note,) = notes(scene)
     assert note.id == root.id
     assert note.error == f"child {child.id} failed: stalled"
+
+
+@pytest.mark.parametrize("group", [None, A], ids=["flat", "lane"])
+def test_cancellation_records_no_owed_callback(scene: Scene, group: str | None) -> None:
+    cancel(scene, make_active(scene, ASKS, group))
+    assert (scene.execute("ZCARD", scene.keys.dead), notes(scene)) == (1, [])
+
+
+def test_ancestors_of_a_cancelled_child_record_no_owed_callback(scene: Scene) -> None:
+    child = Node(scene.queue, scene.mint(), ASKS)
+    parent = Node(scene.queue, scene.mint(), ASKS, (child,))
+    scene.finish(flows.add(Node(scene.queue, scene.mint(), ASKS, (parent,))))
+    scene.run(admin.cancel_job(scene.queue, child.id))
+    assert (scene.execute("ZCARD", scene.keys.dead), notes(scene)) == (3, [])
+
+
+def test_last_failure_after_a_cancel_request_enqueues_on_failure_but_not_on_dead(scene: Scene) -> None:
+    job_id, then, at_death = make_active(scene, ASKS), next_one(scene), next_one(scene)
+    scene.run(admin.cancel_job(scene.queue, job_id))
+    scene.run(jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="e", then=then, at_death=at_death))
+    assert (pending(scene), notes(scene)) == ([then.id], [])
 
 
 def test_owed_callback_is_enqueued_only_once(scene: Scene) -> None:

@@ -19,6 +19,7 @@ from echomq.runtime.maintenance.chores import Chore, Chores
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths
 from echomq.wire import AsyncConnector, aconnect
 from support.consumer_scene import ConsumerScene, until
+from support.deaths import kill
 
 COUNT = 250
 PAYLOAD = b'{"v":1,"job":"charge","args":["order"]}'
@@ -31,7 +32,7 @@ def shortest_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("echomq.runtime.maintenance.chores._SLICE_S", 0)
 
 
-async def cancel_jobs(
+async def fail_jobs(
     scene: ConsumerScene, limits: tuple[int | None, int | None], count: int = COUNT, payload: bytes = PAYLOAD
 ) -> list[str]:
     """Leave dead jobs beyond the limits, whose entries in `owed` lack their arguments."""
@@ -39,7 +40,7 @@ async def cancel_jobs(
     async with aconnect(scene.server.url) as conn:
         await conn.run(admin.set_retention(scene.queue, dead_max=limits[0], dead_age_ms=limits[1]))
         await conn.run_many(jobs.enqueue(scene.queue, job_id, payload) for job_id in ids)
-        await conn.run_many(admin.cancel_job(scene.queue, job_id) for job_id in ids)
+        await conn.run_many(kill(scene.queue, job_id) for job_id in ids)
     await until_older_than_a_millisecond(scene)
     return ids
 
@@ -77,7 +78,7 @@ async def run_in_background(chores: Chores, conn: AsyncConnector, *planned: Chor
 @each_limit
 @pytest.mark.parametrize("first", [Chore.PURGE_DEAD, Chore.ADMIT_CALLBACKS], ids=lambda chore: chore.name)
 async def test_purge_waits_for_the_callbacks_and_goes_on_after_them(scene: ConsumerScene, limits, first) -> None:
-    await cancel_jobs(scene, limits)
+    await fail_jobs(scene, limits)
     async with aconnect(scene.server.url) as conn:
         await run(chores_of(scene), conn, first, Chore.PURGE_DEAD, Chore.ADMIT_CALLBACKS)
     assert callback_payloads(scene) == [PAYLOAD] * COUNT
@@ -85,8 +86,8 @@ async def test_purge_waits_for_the_callbacks_and_goes_on_after_them(scene: Consu
 
 
 async def test_scan_by_age_returns_to_the_jobs_that_it_has_spared(scene: ConsumerScene) -> None:
-    await cancel_jobs(scene, (None, 1), count=30)
-    young = await cancel_jobs(scene, (None, 1), count=5)
+    await fail_jobs(scene, (None, 1), count=30)
+    young = await fail_jobs(scene, (None, 1), count=5)
     for job_id in young:
         scene.raw.execute("HSET", scene.key(f"job:{job_id}"), "died_ms", scene.raw.now_ms() + 3_600_000)
     async with aconnect(scene.server.url) as conn:
@@ -95,7 +96,7 @@ async def test_scan_by_age_returns_to_the_jobs_that_it_has_spared(scene: Consume
 
 
 async def test_callbacks_and_the_purge_take_turns(scene: ConsumerScene) -> None:
-    await cancel_jobs(scene, (0, None))
+    await fail_jobs(scene, (0, None))
     dead_counts = []
 
     def count_dead_jobs(owed: OwedCallback) -> Callback:
@@ -109,7 +110,7 @@ async def test_callbacks_and_the_purge_take_turns(scene: ConsumerScene) -> None:
 
 async def test_purge_in_slices_logs_one_line(scene: ConsumerScene, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "echomq")
-    await cancel_jobs(scene, (0, None))
+    await fail_jobs(scene, (0, None))
     chores = Chores(ParentDeaths(scene.queue, hub), beat_ms=1_000)
     async with aconnect(scene.server.url) as conn:
         await run(chores, conn, Chore.PURGE_DEAD, Chore.DELIVER_OUTBOX)
@@ -119,7 +120,7 @@ async def test_purge_in_slices_logs_one_line(scene: ConsumerScene, caplog: pytes
 
 @each_limit
 async def test_purge_spares_the_rows_after_callbacks_have_lost_their_connection(scene: ConsumerScene, limits) -> None:
-    ids = await cancel_jobs(scene, limits, count=50)
+    ids = await fail_jobs(scene, limits, count=50)
     has_cut = False
 
     def cut_before_enqueuing(owed: OwedCallback) -> Callback:
@@ -140,7 +141,7 @@ async def test_purge_spares_the_rows_after_callbacks_have_lost_their_connection(
 @each_limit
 async def test_purge_spares_nothing_while_a_full_server_refuses_callbacks(start_server, queue: str, limits) -> None:
     with ConsumerScene(start_server(), queue) as scene:
-        await cancel_jobs(scene, limits, count=5)
+        await fail_jobs(scene, limits, count=5)
         chores = chores_of(scene)
         async with aconnect(scene.server.url) as conn:
             scene.raw.execute("CONFIG", "SET", "maxmemory", 1)
@@ -148,14 +149,14 @@ async def test_purge_spares_nothing_while_a_full_server_refuses_callbacks(start_
             assert (scene.size("dead"), scene.size("pending")) == (0, 0)
             scene.raw.execute("CONFIG", "SET", "maxmemory", 0)
             await run(chores, conn)
-            await cancel_jobs(scene, limits, count=5)
+            await fail_jobs(scene, limits, count=5)
             await run(chores, conn, Chore.PURGE_DEAD)
         assert (scene.size("dead"), scene.size("pending")) == (5, 5)
 
 
 @each_limit
 async def test_pump_spares_nothing_and_ends_its_purge_in_one_beat(scene: ConsumerScene, limits) -> None:
-    await cancel_jobs(scene, limits)
+    await fail_jobs(scene, limits)
     pump = Pump(scene.dial, scene.queue)
     await pump.beat()
     await pump.stop()
@@ -166,7 +167,7 @@ async def test_stopping_worker_enqueues_all_callbacks_although_other_chores_are_
     scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.runtime.maintenance.chores.SIGN_OFF_S", 3_600)
-    await cancel_jobs(scene, (None, None))
+    await fail_jobs(scene, (None, None))
     chores = chores_of(scene)
     chores.plan(Chore.ADMIT_CALLBACKS, Chore.PURGE_DEAD)
     async with aconnect(scene.server.url) as conn:
@@ -177,7 +178,7 @@ async def test_stopping_worker_enqueues_all_callbacks_although_other_chores_are_
 async def test_callbacks_read_large_rows_from_a_server_that_limits_its_replies(start_server, queue: str) -> None:
     payload = PAYLOAD.replace(b"order", b"x" * 100_000)
     with ConsumerScene(start_server(options=["--client-output-buffer-limit", "normal 2mb 0 0"]), queue) as scene:
-        await cancel_jobs(scene, (0, None), count=100, payload=payload)
+        await fail_jobs(scene, (0, None), count=100, payload=payload)
         async with aconnect(scene.server.url) as conn:
             await run(chores_of(scene), conn, Chore.ADMIT_CALLBACKS, Chore.PURGE_DEAD)
         assert (scene.size("pending"), scene.size("dead")) == (100, 0)
@@ -209,7 +210,7 @@ async def test_burst_gives_callbacks_their_arguments_and_ends_its_purge(
         mq.job(name="charge", on_dead=refund)(lambda order: None)
         await mq.queue(queue).aset(**limit)
         for job in await sender.aenqueue_many(sender.remote("charge").s(order) for order in range(120)):
-            await job.acancel()
+            await sender.arun(kill(queue, job.id))
         await Worker(mq, burst=True).serve()
         assert sorted(orders) == list(range(120))
         assert (await mq.queue(queue).ainfo()).dead == 0

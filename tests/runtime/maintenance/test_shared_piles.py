@@ -22,7 +22,8 @@ async def make_pile(conn, queue, kind):
     """Make a pile, and return its list's key."""
     if kind.endswith("callback"):
         for job_id in [mint() for _ in range(PILE)]:
-            await conn.run_many([jobs.enqueue(queue, job_id, PAYLOAD), admin.cancel_job(queue, job_id)])
+            failure = jobs.retry(queue, job_id, 1, delay_ms=0, max_attempts=1, error="e")
+            await conn.run_many([jobs.enqueue(queue, job_id, PAYLOAD), jobs.claim(queue), failure])
         return keys(queue).owed
     if kind == "malformed":
         await conn.execute("RPUSH", keys(queue).outbox, *(f"nonsense {number}" for number in range(PILE)))

@@ -10,15 +10,14 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 
-from echomq import EchoMQ, Fixed, current_job
+from echomq import EchoMQ, current_job
 from support.chaos.collisions import share_ids
-from support.chaos.count import BACKOFF_S, LANE_LIMIT, LANE_PERIOD_MS, LANE_STARTS
+from support.chaos.count import LANE_LIMIT, LANE_PERIOD_MS, LANE_STARTS
 from support.chaos.journal import Journal, label_of
 from support.chaos.processes import BATCH_QUEUES, QUEUES, WORKERS
 from support.claim_times import ClaimTimes
 
 FOLDER = Path(os.environ["CHAOS_FOLDER"])
-BACKOFF = Fixed(round(BACKOFF_S * 1000))
 LIMITS = {"lane_limit": LANE_LIMIT, "lane_rate": f"{LANE_STARTS}/{LANE_PERIOD_MS}ms"}
 
 claim_times = ClaimTimes()

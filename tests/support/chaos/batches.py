@@ -12,8 +12,8 @@ from typing import Any
 
 from echomq import Job, current_jobs
 from echomq.errors import JobFailed
-from support.chaos.app import BACKOFF, journal, mq
-from support.chaos.count import BATCH_SIZE
+from support.chaos.app import journal, mq
+from support.chaos.count import BACKOFF_S, BATCH_SIZE
 from support.chaos.journal import label_of
 
 Item = list[str]
@@ -23,7 +23,7 @@ _FATES = {"works": 50, "is refused": 12, "raises": 12, "hangs": 14, "crashes": 1
 """The weights for the fate of one item in each send. The other items succeed."""
 _DOOMED = ("is refused", "raises", "crashes")
 _TIMEOUT_S, _HANG_S = 0.3, 2
-_OPTIONS = {"size": BATCH_SIZE, "wait": 0.2, "backoff": BACKOFF}
+_OPTIONS = {"size": BATCH_SIZE, "wait": 0.2, "backoff": BACKOFF_S}
 
 
 @contextmanager

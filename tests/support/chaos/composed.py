@@ -8,7 +8,8 @@ from datetime import UTC, datetime
 from typing import Any
 
 from echomq import Failure, Success, chain, current_job, flow, group, results
-from support.chaos.app import BACKOFF, LIMITS, journal, limited_run, mq, run
+from support.chaos.app import LIMITS, journal, limited_run, mq, run
+from support.chaos.count import BACKOFF_S
 
 _DELAY_S = 0.5
 _LARGE = 101
@@ -100,7 +101,7 @@ def staged(send: str, dice: random.Random) -> Any:
             return [flows.chord(send, 2, own_id=send)] * 2
 
 
-@mq.job(queue="main", max_attempts=2, backoff=BACKOFF)
+@mq.job(queue="main", max_attempts=2, backoff=BACKOFF_S)
 async def caller(send: str, *, failures: int, then: list[str], expected: dict[str, Any]) -> None:
     """`then` names the callbacks that must follow this job. They read `expected` from their record."""
     with run("doomed" if failures == 2 else "caller", send=send, then=then):

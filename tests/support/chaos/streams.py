@@ -13,13 +13,14 @@ from typing import Any
 
 from echomq import Job, current_job
 from echomq.errors import JobFailed, StreamRestartedError
-from support.chaos.app import BACKOFF, journal, mq, run
+from support.chaos.app import journal, mq, run
+from support.chaos.count import BACKOFF_S
 from support.chaos.journal import label_of
 
 _FATES = {"works": 40, "fails": 20, "changes": 20, "sleeps": 15, "doomed": 5}
 _ITEMS, _MIDWAY = 8, 4
 _SLEEP_S = 0.3
-_RETRIED = {"max_attempts": 2, "backoff": BACKOFF}
+_RETRIED = {"max_attempts": 2, "backoff": BACKOFF_S}
 
 
 @contextmanager

@@ -15,8 +15,8 @@ from echomq.app.execution.dispatcher import Dispatcher
 from echomq.protocol.call import Call
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import jobs
-from support.chaos.app import BACKOFF, claim_times, journal, mq, run
-from support.chaos.count import CLOSED_S, HOURS_PERIOD_S
+from support.chaos.app import claim_times, journal, mq, run
+from support.chaos.count import BACKOFF_S, CLOSED_S, HOURS_PERIOD_S
 from support.chaos.journal import label
 
 _OF_JOB, _OF_SEND = 0, 5
@@ -24,7 +24,7 @@ _OF_JOB, _OF_SEND = 0, 5
 _FATES = {"works": 70, "fails": 12, "snoozes": 8, "hangs": 4, "crashes": 4, "doomed": 2}
 _SHORT_S = 0.3
 """The length of a snooze, and the timeout of a job that hangs."""
-_ORDERED = {"queue": "lanes", "lane": "books", "lane_by": "account", "lane_ordered": True, "backoff": BACKOFF}
+_ORDERED = {"queue": "lanes", "lane": "books", "lane_by": "account", "lane_ordered": True, "backoff": BACKOFF_S}
 _ORDERED |= {"max_attempts": 1_000}  # on a busy machine, the later attempts of a job that hung may time out too
 
 
@@ -63,7 +63,7 @@ def process_entry(send: str, account: str, fate: str, closes: int | None) -> Non
         time.sleep(seconds)  # simulated work
 
 
-@mq.job(name="timely reminder", queue="main", during=_hours(_OF_JOB), max_attempts=3, backoff=BACKOFF)
+@mq.job(name="timely reminder", queue="main", during=_hours(_OF_JOB), max_attempts=3, backoff=BACKOFF_S)
 async def reminder(send: str, closes: int, failures: int = 0) -> None:
     job = current_job()
     with run("reminder", send=send, token=job._claimed.attempts, closes=closes):

@@ -19,7 +19,8 @@ from echomq.app.processes.app_loader import Address
 from echomq.app.worker.lifecycle.preload import preloaded
 from echomq.errors import DisconnectedError, EchoMQError, EnqueueManyError
 from support.chaos import batches, bursts, composed, resuming, streams, timely, transactions
-from support.chaos.app import BACKOFF, FOLDER, LIMITS, journal, limited_run, mq, run
+from support.chaos.app import FOLDER, LIMITS, journal, limited_run, mq, run
+from support.chaos.count import BACKOFF_S
 from support.chaos.journal import label_of
 from support.chaos.processes import BATCH_QUEUES, QUEUES, WORKERS
 
@@ -50,20 +51,20 @@ def threaded(send: str) -> None:
         time.sleep(random.uniform(0, 1))  # simulated work
 
 
-@mq.job(queue="main", max_attempts=3, backoff=BACKOFF)
+@mq.job(queue="main", max_attempts=3, backoff=BACKOFF_S)
 async def retried(send: str) -> None:
     with run("retried", send=send):
         if current_job().attempt < 3:
             raise RuntimeError("only the last attempt works")
 
 
-@mq.job(queue="main", max_attempts=2, backoff=BACKOFF)
+@mq.job(queue="main", max_attempts=2, backoff=BACKOFF_S)
 async def doomed(send: str) -> None:
     with run("doomed", send=send):
         raise RuntimeError("no attempt works")
 
 
-@mq.job(queue="lanes", lane_by="shop", **LIMITS, max_attempts=2, backoff=BACKOFF)
+@mq.job(queue="lanes", lane_by="shop", **LIMITS, max_attempts=2, backoff=BACKOFF_S)
 async def limited(send: str, shop: str, *, refused: bool) -> None:
     job = current_job()
     async with limited_run("limited", shop, send=send):

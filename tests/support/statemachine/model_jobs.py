@@ -149,6 +149,8 @@ class JobModel(Model):
             row.last_error = error
             self.to_schedule(job_id, self.now + delay_ms)
             return RetryReply.SCHEDULED
+        elif row.cancel is not None and not error.startswith(b"cancelled"):
+            error = row.cancel + b", after " + error
         self.make_dead(job_id, error)
         return RetryReply.DEAD
 

@@ -137,8 +137,9 @@ class WorkRules(ModelMachine):
         (job_id, token), failed, died = self.holder(who), self.callback(then), self.callback(at_death)
 
         def foresee() -> RetryReply | str:
+            was_cancelled = job_id in self.model.rows and self.model.rows[job_id].cancel is not None
             answer = self.model.retry(job_id, token, 0, token + lives, b"e")
-            if answer is RetryReply.DEAD:
+            if answer is RetryReply.DEAD and not was_cancelled:
                 self.model.call_back(died.id, at_death[1])
             if isinstance(answer, RetryReply):
                 self.model.call_back(failed.id, then[1])

@@ -23,7 +23,13 @@ from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope, decode, decode_body, encode, name_in, write_envelope
 from echomq.app.payload.value_errors import reason_without_value
 from echomq.identity.minter import mint
-from echomq.protocol.errors import EchoMQError, InvalidInputError, PayloadTooLargeError, last_attempt
+from echomq.protocol.errors import (
+    EchoMQError,
+    InvalidInputError,
+    PayloadTooLargeError,
+    last_attempt,
+    stems_from_cancellation,
+)
 from echomq.protocol.replies import Claimed
 from echomq.protocol.validation import MAX_PRIORITY, payload_of
 from echomq.protocol.verbs.callbacks import Callback, OwedCallback
@@ -91,6 +97,8 @@ class CallbackFactory:
         failure = Failure(claimed.id, job.name, queue, attempt, error, True, None, *call)
         if isinstance(outcome, Retry):
             outcome = replace(outcome, then=self._try_build_callback(on_failure, failure))
+        if stems_from_cancellation(outcome.error):
+            return outcome
         return replace(outcome, at_death=self._try_build_callback(_choose_callback("on_dead", envelope, own), failure))
 
     def for_owed(self, queue: str, owed: OwedCallback) -> Callback | None:
@@ -168,6 +176,9 @@ class CallbackFactory:
         if given is None:
             given = NO_OPTIONS if job is None else job.defaults.sends
         options = given if isinstance(given, SendOptions) else stored_options(given)
+        defined = job or mq.internal_remotes.get(name)
+        if options.queue is None and defined is not None and defined.defaults.names_queue:
+            options = msgspec.structs.replace(options, queue=defined.defaults.queue)
         name, queue = name if job is None else job.name, mq.full_queue_name(options.queue or record.queue)
         options.check_callback("its callback", name)
         if mq.send_hooks:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
+from types import CoroutineType
 from typing import Any, Final
 
 from msgspec import structs
@@ -25,8 +26,9 @@ from echomq.app.jobs.deciding_error import deciding_error
 from echomq.app.jobs.job_context import ContextSource, JobContext, afinish_steps
 from echomq.app.jobs.resuming.memo import Memo
 from echomq.app.jobs.resuming.memo_state import MemoState
-from echomq.app.jobs.resuming.transactions import OpenTransaction
-from echomq.app.jobs.retry_snooze_discard import Discard, Suspended, warn_if_instruction
+from echomq.app.jobs.resuming.transactions import WatchedSession
+from echomq.app.jobs.retry_snooze_discard import Discard, Suspended
+from echomq.app.jobs.returned_values import afinished, finished
 from echomq.app.payload.encoding import Envelope, decode
 from echomq.identity.callables import is_awaitable
 from echomq.identity.loaded_modules import loaded
@@ -75,7 +77,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
     """`JobContext.state`, created on first use."""
     memo_state: MemoState | None = None
     """The state of the job's memo, created at the job's first step, cursor or wait."""
-    sessions: Sequence[OpenTransaction] = ()
+    sessions: Sequence[WatchedSession] = ()
     """The SQLAlchemy sessions among the job's dependencies."""
     call: CallArguments | None = None
     """The arguments of the job's function, excluding dependencies."""
@@ -165,6 +167,8 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
                 value = await (
                     function(*args, **kwargs) if middleware is None else middleware.call(function, args, kwargs)
                 )
+                if value is not None and type(value := finished(value)) is CoroutineType:
+                    value = await afinished(value)
                 if self.memo_state is not None:
                     self.memo_state.check_return()
             except BaseException as error:
@@ -211,11 +215,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         ttl_ms = self.envelope.result_ttl_ms
         if ttl_ms is None:
             ttl_ms = self.job.defaults.result_ttl_ms
-        if value is None:
-            done = _done_without_result(ttl_ms)
-        else:
-            warn_if_instruction(value, self.claimed.id, self.job.name)
-            done = Done(self.job.returns.encoded(value), ttl_ms)
+        done = _done_without_result(ttl_ms) if value is None else Done(self.job.returns.encoded(value), ttl_ms)
         return done if self.callback_factory is None else self.ended(done)
 
     async def _raised(self, error: BaseException) -> Outcome:
@@ -285,7 +285,7 @@ class ThreadRun:
         try:
             if middleware is not None:
                 value = middleware.call_in_thread(self.function, args, kwargs, active)
-            elif is_awaitable(value := self.function(*args, **kwargs)):
+            elif (value := self.function(*args, **kwargs)) is not None and is_awaitable(value := finished(value)):
                 return run.run_async(active, self._context, None, unless_cancelled, (value, active), {})
             if run.memo_state is not None:
                 run.memo_state.check_return()

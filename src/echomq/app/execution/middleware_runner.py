@@ -2,7 +2,8 @@
 
 Each middleware encloses the next: it enters `around`, calls `before`, later `after` or `error`, and leaves `around`.
 Innermost are the dependencies and the function. If entering or leaving an `around` or a dependency fails, so does the
-job. If an `around` or a dependency swallows the job's error, the job still fails.
+job. If an `around` or a dependency swallows the job's error, the job still fails. Once the worker has failed a run
+for its timeout, each `around` and dependency that is still open gets an exception, so that it doesn't commit.
 """
 
 from __future__ import annotations
@@ -10,20 +11,23 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AbstractContextManager, AsyncExitStack, ExitStack
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from echomq.app.execution.dependency_injection import Created, LoopManager, Needs, Values, resolve, resolve_in_thread
 from echomq.app.execution.django_shared_thread import close_broken_connections
 from echomq.app.execution.returned_coroutines import await_for_thread
 from echomq.app.execution.side_threads import SideThreads, await_on_loop
-from echomq.app.jobs.job_context import JobContext, afinish_steps, check_return
+from echomq.app.jobs.job_context import JobContext, afinish_steps, check_return, failed_by_timeout
 from echomq.app.jobs.middleware import Hook, Layer
+from echomq.app.jobs.returned_values import afinished, finished
 from echomq.identity.callables import is_awaitable
 from echomq.runtime import fork_guard
 from echomq.runtime.cancellation import RunToken
 from echomq.runtime.error_text import one_line, traceback_of
+
+T = TypeVar("T")
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -62,7 +66,7 @@ class MiddlewareRunner:
                 await (layer.before(self._job) if layer.before_is_async else self._hook_in_side_thread(layer.before))
             self._entered.append(layer)
         if not self._needs:
-            return await function(*args, **kwargs)
+            return await self._aresult(await function(*args, **kwargs))
         value: object = None
         failure: BaseException | None = None
         run, created = self._job.internal_run, Created()
@@ -70,8 +74,7 @@ class MiddlewareRunner:
             try:
                 given = await resolve(self._needs, self._values, stack, self._side_threads, created)
                 run.note_dependencies((*given.values(), *created.values()))
-                value = await function(*args, **kwargs, **given)
-                check_return(self._job)
+                value = await self._aresult(await function(*args, **kwargs, **given))
             except BaseException as error:
                 failure = error
                 await afinish_steps(self._job, error)  # finish the steps before their dependencies are closed
@@ -127,16 +130,15 @@ class MiddlewareRunner:
                 self._hook_in_thread(layer.before)
             self._entered.append(layer)
         if not self._needs:
-            return self._awaited(function(*args, **kwargs), token)
+            return self._result(function(*args, **kwargs), token)
         value: object = None
         failure: BaseException | None = None
         run, created = self._job.internal_run, Created()
-        with ExitStack() as stack:
+        with _TimedStack(self._job) as stack:
             try:
                 given = resolve_in_thread(self._needs, self._values, stack, self._loop, created)
                 run.note_dependencies((*given.values(), *created.values()))
-                value = self._awaited(function(*args, **kwargs, **given), token)
-                check_return(self._job)
+                value = self._result(function(*args, **kwargs, **given), token)
             except BaseException as error:
                 fork_guard.end_if_forked(self._forks)
                 failure = error
@@ -150,10 +152,12 @@ class MiddlewareRunner:
     def leave_in_thread(self, result: object, error: BaseException | None) -> BaseException | None:
         """Like `leave`, for a plain function."""
         fork_guard.end_if_forked(self._forks)
-        raised = None
+        raised: BaseException | None = None
         while self._entered:
             entered = self._entered.pop()
             if not isinstance(entered, Layer):
+                if error is None:
+                    raised = error = failed_by_timeout(self._job)  # the time may have run out since the return
                 try:
                     entered(*_exit_arguments(error))
                 except BaseException as other:  # noqa: BLE001  (it counts as the job's)
@@ -169,11 +173,18 @@ class MiddlewareRunner:
             close_broken_connections(error, self._loop)
         return raised
 
-    def _awaited(self, value: object, token: RunToken | None) -> object:
+    def _result(self, returned: object, token: RunToken | None) -> object:
+        """Finish what the function has returned, and raise if the run must not succeed."""
         fork_guard.end_if_forked(self._forks)
-        if not is_awaitable(value):
-            return value
-        return await_on_loop(self._loop, await_for_thread(value, self._job, token or RunToken()))
+        if is_awaitable(value := finished(returned)):
+            value = await_on_loop(self._loop, await_for_thread(value, self._job, token or RunToken()))
+        check_return(self._job)
+        return value
+
+    async def _aresult(self, returned: object) -> object:
+        value = await afinished(returned)
+        check_return(self._job)
+        return value
 
     def _enter(self, manager: Any) -> None:
         manager.__enter__()
@@ -196,6 +207,23 @@ class MiddlewareRunner:
             _name(hook),
             exc_info=error,
         )
+
+
+class _TimedStack(ExitStack):
+    """The dependencies of a plain function. If the time runs out while one closes, the others see the timeout."""
+
+    def __init__(self, job: JobContext) -> None:
+        super().__init__()
+        self._job = job
+
+    def enter_context(self, cm: AbstractContextManager[T, Any]) -> T:
+        value = super().enter_context(cm)
+        self.push(self._check)
+        return value
+
+    def _check(self, kind: object, *_: object) -> None:
+        if kind is None and (timeout := failed_by_timeout(self._job)) is not None:
+            raise timeout
 
 
 def _context_manager_from(hook: Hook, job: JobContext, exit_name: str) -> Any:

@@ -6,16 +6,16 @@ The backoff policies, which compute the delays, are in protocol/backoff.py.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
 from typing import Any, Final
 
+from echomq.app.jobs.backoff_option import default_backoff
 from echomq.app.jobs.deciding_error import deciding_error, reported_error
-from echomq.app.jobs.decorator_options import BACKOFF_WITH_OWN_ATTEMPTS, attempts_allowed, default_backoff
+from echomq.app.jobs.decorator_options import attempts_allowed
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze, retry_in
 from echomq.app.jobs.retry_snooze_discard import Retry as RetryRequest
 from echomq.app.payload.encoding import Envelope
-from echomq.protocol.backoff import Exponential, Fixed, Jitter, delay_ms
+from echomq.protocol.backoff import delay_ms
 from echomq.protocol.errors import DISCARDED, JobCancelledError, as_cancellation
 from echomq.protocol.replies import Claimed
 from echomq.runtime.cancellation import LOST, current
@@ -23,8 +23,6 @@ from echomq.runtime.error_text import class_path, retry_texts, traceback_of, wit
 from echomq.runtime.outcomes import RELEASED, Bury, Later, Outcome, Retry, is_last_attempt
 
 log: Final = logging.getLogger("echomq.worker")
-
-_LOOKS_LIKE_SECONDS: Final = range(1, 100)
 
 
 def outcome_of_error(error: BaseException, job: JobFunction[..., Any], claimed: Claimed, envelope: Envelope) -> Outcome:
@@ -46,7 +44,7 @@ def outcome_of_error(error: BaseException, job: JobFunction[..., Any], claimed: 
     retry = retry_in(deciding)
     wait_ms = None if retry is None else retry.delay_ms
     if wait_ms is None:
-        wait_ms = 0 if is_last_attempt(claimed.failures, max_attempts) else _backoff_ms(job, envelope, failures)
+        wait_ms = 0 if is_last_attempt(claimed.failures, max_attempts) else _backoff_ms(job, failures)
     cause = reported_error(error, deciding)
     text, short = retry_texts(cause)
     return Retry(
@@ -93,46 +91,10 @@ def _dead_outcome(reason: str, error: Exception) -> Bury:
     return Bury(reason if error.__cause__ is None else with_traceback(reason, error), error_class=class_path(error))
 
 
-def _backoff_ms(job: JobFunction[..., Any], envelope: Envelope, failures: int) -> int:
-    backoff = job.defaults.backoff
-    if backoff is default_backoff and envelope.max_attempts is not None:
-        backoff = BACKOFF_WITH_OWN_ATTEMPTS
+def _backoff_ms(job: JobFunction[..., Any], failures: int) -> int:
     try:
-        return delay_ms(backoff, failures)
+        return delay_ms(job.defaults.backoff, failures)
     except BaseException:
         # The policy may be a user's function. Whatever it raises, the job must still be settled.
-        log.exception("the backoff of job %s did not return a valid delay; using 1000 ms", job.name)
-        return 1_000
-
-
-def hint_at_short_backoff(job: JobFunction[..., Any]) -> None:
-    """Log a hint if the job's backoff is so short that its milliseconds were probably meant as seconds."""
-    if job.defaults.backoff_is_seconds:
-        return
-    policy = job.defaults.backoff
-    while isinstance(policy, Jitter):
-        policy = policy.inner
-    if isinstance(policy, Fixed | Exponential) and (first_ms := delay_ms(policy, 1)) in _LOOKS_LIKE_SECONDS:
-        log.info(
-            "job %s will be retried after only %d ms: %s counts in milliseconds; if you meant seconds, write %d_000 or "
-            "timedelta(seconds=%d)",
-            job.name,
-            first_ms,
-            type(policy).__name__,
-            first_ms,
-            first_ms,
-        )
-
-
-def hint_at_missing_backoff(jobs: Iterable[JobFunction[..., Any]]) -> None:
-    """Log one hint for all jobs whose `max_attempts` has turned the growing default delays off."""
-    names = [
-        job.name for job in jobs if job.defaults.backoff is BACKOFF_WITH_OWN_ATTEMPTS and job.defaults.max_attempts > 1
-    ]
-    if names:
-        log.info(
-            "retries will be only one second apart for %s%s, because max_attempts is set without backoff; to outlast "
-            "an outage, add backoff=[10, 60, 300], or write backoff=1 to keep this",
-            ", ".join(names[:3]),
-            f" and {len(names) - 3} more" if names[3:] else "",
-        )
+        log.exception("the backoff of job %s did not return a valid delay; using the default backoff", job.name)
+        return default_backoff(failures)

@@ -15,6 +15,7 @@ from typing import Any
 from echomq.app.execution import timeouts
 from echomq.app.jobs.job_context import JobContext, afinish_steps
 from echomq.app.jobs.retry_snooze_discard import Cancelled
+from echomq.app.jobs.returned_values import afinished
 from echomq.runtime.cancellation import RunToken
 
 
@@ -35,7 +36,7 @@ async def await_for_thread(work: Awaitable[object], job: JobContext, token: RunT
     limit = timeouts.take_over_from_thread(job, token)
     token.awaited = asyncio.current_task()
     try:
-        return await unless_cancelled(work, token)
+        return await afinished(await unless_cancelled(work, token))
     except BaseException as error:
         await afinish_steps(job, error)
         if limit is not None and limit.expired and not token.interrupted:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import shlex
+from functools import lru_cache
 from time import monotonic
 from typing import Final
 
@@ -44,6 +45,7 @@ log: Final = logging.getLogger("echomq.worker")
 SET_ASIDE: Final = Later(86_400_000)
 """The outcome for a job that belongs to another app in the same test. The job is made due again when the drain ends."""
 
+_NAMES_WITH_HINT: Final = 1_024
 _NAME_WITHIN: Final = 4_096
 """How many bytes of a payload are searched for its job's name, if there is no memory to decode it all."""
 
@@ -54,6 +56,8 @@ class StartRules:
     def __init__(self, mq: App, host: Host) -> None:
         self._mq = mq
         self._host = host
+        # With hundreds of jobs, a search takes tens of milliseconds. Their number is in the key, since it can grow.
+        self._nearest = lru_cache(_NAMES_WITH_HINT)(lambda name, _count: nearest(name, mq.names))
 
     def check_time(self, run: Run, token: CancelToken | None) -> Refusal | None:
         """Refuse a job that has expired or is outside its hours."""
@@ -138,7 +142,9 @@ class StartRules:
         if is_ordered(claimed) and (expired := self._check_expiry(queue, envelope)):
             # Don't postpone an expired job of an ordered lane, because it would keep blocking the lane.
             return expired
-        why = f"unknown job {cut(envelope.job)!r}; this worker knows: {nearest(envelope.job, self._mq.names)}"
+        name = cut(envelope.job)
+        why = f"unknown job {name!r}; this worker knows: {self._nearest(name, len(self._mq.names))}"
+        why += "; if it was renamed or moved, add this name to the job's `aliases`"
         why += f"; if its module is missing, name it {where_to_list_modules(self._mq)}"
         if envelope.slot_ms is not None:
             command = f"echomq schedules {shlex.quote(queue)}"

@@ -10,14 +10,11 @@ The timer that they share is in `runtime/consumer/deadlines.py`.
 from __future__ import annotations
 
 import asyncio
-import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any, Final
 
 from echomq.app.jobs.job_context import JobContext
-from echomq.app.jobs.job_function import JobFunction
-from echomq.identity.text import counted, cut
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken, current
 from echomq.runtime.consumer.abandoned_tasks import UNWIND_S
@@ -25,8 +22,6 @@ from echomq.runtime.consumer.deadlines import Deadlines
 from echomq.runtime.consumer.handler_runner import current_runner
 from echomq.runtime.error_text import traceback_of
 from echomq.runtime.outcomes import Outcome
-
-log: Final = logging.getLogger("echomq.worker")
 
 STILL_IN_THREAD: Final = "its function still runs in its thread, which nothing can stop (process=True can)"
 
@@ -119,18 +114,6 @@ def process_limit_s(timeout_ms: int | None, *, is_coroutine: bool) -> float | No
     if timeout_ms is None:
         return None
     return timeout_ms / 1_000 + (UNWIND_S if is_coroutine else 0.0)
-
-
-def warn_of_default_timeout_error(jobs: Iterable[JobFunction[..., Any]]) -> None:
-    """Log one warning for all jobs that have `cleanup` but no `timeout_error`."""
-    if names := [job.name for job in jobs if job.defaults.cleanup_ms and job.defaults.timeout_error is None]:
-        log.warning(
-            "%s cleanup without timeout_error: %s. A timeout will raise TimeoutError, which libraries mistake for a "
-            "network or file error, so the job may miss it. Pass timeout_error=echomq.TimeLimitExceeded and catch that "
-            "instead, or pass timeout_error=TimeoutError to silence this warning",
-            counted(len(names), "job has", "jobs have"),
-            cut(", ".join(names), 1_000),
-        )
 
 
 def coroutine_error(context: JobContext, raised: BaseException) -> TimeoutError:

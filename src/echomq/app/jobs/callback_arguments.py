@@ -1,11 +1,11 @@
 """The arguments of callbacks: `@mq.job(on_success=..., on_failure=..., on_dead=...)`.
 
-A callback is a separate job in the same queue, enqueued atomically with the settlement of the original job
-(docs/protocol.md). Its one argument is a `Success` or a `Failure`. Without an annotation it is a dict of their fields
-plus `type`, which is `success` or `failure`.
+A callback is a separate job, enqueued atomically with the settlement of the original job (docs/protocol.md). Its one
+argument is a `Success` or a `Failure`. Without an annotation it is a dict of their fields plus `type`, which is
+`success` or `failure`.
 
 `on_success` runs after a completion, and `on_failure` after every failed attempt, including the last. `on_dead` runs
-when the job dies for any reason: the last failure, a `Discard`, cancellation, expiry, expired leases or a dead child.
+when the job dies of its last failure, a `Discard`, expiry, expired leases or a dead child, but not of a cancellation.
 """
 
 from __future__ import annotations

@@ -40,8 +40,9 @@ class UntypedRemoteJob(JobFunction[..., Any]):
 
     internal_runs_elsewhere = True
 
-    def __init__(self, mq: Client, name: str, queue: str, add: Callable[[JobFunction[..., Any]], None]) -> None:
-        super().__init__(mq, _any_call, JobOptions(name, queue, result_ttl_ms=_UNKNOWN_TTL_MS))
+    def __init__(self, mq: Client, name: str, queue: str | None, add: Callable[[JobFunction[..., Any]], None]) -> None:
+        own = mq.own_default_queue if queue is None else mq.app_queue_name(queue)
+        super().__init__(mq, _any_call, JobOptions(name, own, result_ttl_ms=_UNKNOWN_TTL_MS, names_queue=bool(queue)))
         self._add = add
 
     # A coroutine function also matches `Callable[P, R]`, so the overloads overlap. The first match is the right one.

@@ -1,20 +1,19 @@
-"""Exceptions that a job raises to choose its outcome: `Snooze`, `Retry`, `Discard` and `Cancel`."""
+"""Exceptions that a job raises or returns to choose its outcome: `Snooze`, `Retry`, `Discard` and `Cancel`."""
 
 from __future__ import annotations
 
-import logging
+import sys
 from datetime import timedelta
 from typing import Final, Unpack, cast
 
 from echomq.app.times import Seconds, SpanDict, wait_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.exception_groups import ControlFlow
-
-_log: Final = logging.getLogger("echomq.worker")
+from echomq.identity.times import format_duration
 
 
 class Instruction(Exception, ControlFlow):  # noqa: N818  (an instruction, not an error)
-    """Base class of the exceptions that a job raises to choose its outcome."""
+    """Base class of the exceptions that a job raises to choose its outcome. Returning one has the same effect."""
 
 
 class Suspended(ControlFlow):
@@ -34,7 +33,7 @@ class Snooze(Instruction):
 
     def __init__(self, delay: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> None:
         self.delay_ms = wait_ms("Snooze", delay, parts)
-        super().__init__(f"again in {self.delay_ms} ms")
+        super().__init__(f"again in {format_duration(self.delay_ms)}")
 
 
 class Retry(Instruction):
@@ -60,6 +59,7 @@ class Retry(Instruction):
             self.delay_ms = wait_ms("Retry", None, parts)
         self.reason = None if reason is None else _reason("Retry", reason)
         super().__init__("the job asked for another attempt" if reason is None else reason)
+        self.__context__ = sys.exception()  # `raise` would do this, but the job may return the instance
 
     @property
     def about(self) -> BaseException:
@@ -84,7 +84,7 @@ class Discard(Instruction):
 
 
 class Cancelled(Instruction):
-    """Ends a job as cancelled. The job is dead at once, with no retry.
+    """Ends a job as cancelled. The job is dead at once, with no retry and no `on_dead` callback.
 
     `current_job().raise_if_cancelled()` raises it after a cancel request. A job can also cancel itself with `raise
     Cancel("the order is gone")`.
@@ -105,17 +105,6 @@ Cancel: Final = Cancelled
 def retry_in(error: BaseException) -> Retry | None:
     """Return `error` if it is a `Retry`. Avoids isinstance(), since an exception can override `__class__`."""
     return cast("Retry", error) if issubclass(type(error), Retry) else None
-
-
-def warn_if_instruction(returned: object, job_id: str, job_name: str) -> None:
-    """Warn if a job has returned an `Instruction` instead of raising it, as is usual with Celery's `retry()`."""
-    if issubclass(kind := type(returned), Instruction):
-        _log.warning(
-            "job %s (%s) returned %s, which has no effect unless it is raised: write `raise` instead of `return`",
-            job_id,
-            job_name,
-            kind.__name__,
-        )
 
 
 def _reason(class_name: str, reason: object) -> str:

@@ -10,7 +10,8 @@ from typing import Final, Self
 from echomq.app.errors import SerializationError
 from echomq.app.jobs.job_context import JobContext, current_job
 from echomq.app.jobs.output_writer import OutputWriter
-from echomq.app.jobs.retry_snooze_discard import Discard, warn_if_instruction
+from echomq.app.jobs.retry_snooze_discard import Discard
+from echomq.app.jobs.returned_values import finished
 from echomq.app.jobs.yielding_job import YieldingJob, yielding_job
 from echomq.app.payload.json_values import encode_value
 from echomq.app.payload.losses import loss_warnings_of
@@ -91,7 +92,7 @@ class _RunOutput(Output):
             await asyncio.sleep(0)
 
     def returned(self, value: object) -> None:
-        warn_if_instruction(value, self._job.id, self._job.name)
+        finished(value)
 
     def _keep(self, item: object) -> None:
         """Store a copy of an item as it will appear in the result, since the generator may mutate the original."""

@@ -13,7 +13,7 @@ from echomq.identity.errors import EchoMQError
 
 
 class TimeLimitExceeded(BaseException):
-    """Raised in a job's function at its timeout, if the job has `cleanup` and `timeout_error=TimeLimitExceeded`.
+    """Raised in a job's function at its timeout, if the job has `cleanup` and no other `timeout_error`.
 
     It is not an `Exception`, so libraries don't mistake it for an error of their own. If it leaves the function, the
     attempt fails with a `TimeoutError`.

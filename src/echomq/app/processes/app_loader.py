@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
 
 from echomq.app.app import App
+from echomq.app.default_names import MODULE, check_module, script_module
 from echomq.app.did_you_mean import nearest
-from echomq.app.jobs.default_names import MODULE, check_module, script_module
 from echomq.identity.errors import InvalidInputError
 
 if TYPE_CHECKING:
@@ -233,4 +233,6 @@ def _import_error_text(name: str, error: BaseException) -> str:
     problem = (
         f"it called sys.exit({error.code!r})" if isinstance(error, SystemExit) else f"{type(error).__name__}: {error}"
     )
-    return f"could not import module {name!r}: {problem}{where}"
+    is_django = type(error).__name__ == "AppRegistryNotReady"
+    hint = "; call django.setup() before the first import of a model" if is_django else ""
+    return f"could not import module {name!r}: {problem}{where}{hint}"

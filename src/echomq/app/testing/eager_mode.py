@@ -29,6 +29,7 @@ from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo, StepInfo, with_arguments, with_result
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
+from echomq.app.jobs.resuming.step_writes import in_callers_blocks
 from echomq.app.jobs.retry_snooze_discard import Suspended
 from echomq.app.payload import encoding
 from echomq.app.testing.clock import Clock
@@ -42,7 +43,7 @@ from echomq.identity.minter import mint, wall_clock_ms
 from echomq.identity.times import instant, utc_datetime
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.composition import one
-from echomq.protocol.errors import CHILD_FAILED, StateError
+from echomq.protocol.errors import CHILD_FAILED, StateError, stems_from_cancellation
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import Admission, Claimed, State
 from echomq.protocol.validation import MAX_SPAN_MS, flag, payload_of
@@ -311,9 +312,6 @@ class Eager(Trial):
                 if job is None or job.ending is not _SNOOZED:
                     return Cancellation.GONE
                 job.ending = JobStatus(State.DEAD, error=_text(call.args[1]), failures=job.failures)
-                for callback in self._add_callbacks(self._on_dead_callback(job)):
-                    with self._unblocked_loop() as loop:
-                        self._run(callback, loop)
                 return Cancellation.DEAD
             case _:
                 raise _no_server(f"the operation {call.verb!r}")
@@ -409,7 +407,8 @@ class Eager(Trial):
     def _run(self, job: EagerJob, loop: LoopThread) -> None:
         again = True
         while again:
-            routed = loop.run(self._route(job, _await_for_blocked_sender))
+            with in_callers_blocks(django_connections.initialized_connections()):
+                routed = loop.run(self._route(job, _await_for_blocked_sender))
             if isinstance(routed, InThread):
                 routed = routed.run()
                 if is_awaitable(routed):
@@ -473,7 +472,9 @@ class Eager(Trial):
                 return False, []
 
     def _on_dead_callback(self, job: EagerJob) -> Callback | None:
-        """Return the `on_dead` callback of a job that has died outside a run."""
+        """Return the `on_dead` callback of a job that has died outside a run, as `mark_dead` would owe it."""
+        if stems_from_cancellation(job.ending.error):
+            return None
         owed = OwedCallback(b"", job.id, job.claims, job.failures, 0, wall_clock_ms(), job.ending.error, job.payload)
         return self._dispatcher.callback_factory.for_owed(job.queue, owed)
 

@@ -17,6 +17,7 @@ from echomq._system import system
 from echomq.app.execution import django_connections, django_queries
 from echomq.app.jobs.decorator_options import JobOptions
 from echomq.app.jobs.retry_snooze_discard import Cancelled
+from echomq.app.jobs.returned_values import finished
 from echomq.app.jobs.timeout_error import attempt_error
 from echomq.identity import interruptions
 from echomq.identity.exception_groups import leaves_of
@@ -89,7 +90,7 @@ class Interrupter:
     def _call(self, function: Callable[[], object], options: JobOptions) -> object:
         try:
             interruptions.begin(self._due_error, partial(_prepare, options))
-            value = function()
+            value = finished(function())
         except (Cancelled, BaseExceptionGroup) as error:
             was_refused = any(type(leaf) is Cancelled and leaf.reason == _TIME_IS_OVER for leaf in leaves_of(error))
             if was_refused and (timeout := self._due_error()) is not None:

@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 
-from echomq import EchoMQ, Fixed, Snooze, current_job
+from echomq import EchoMQ, Snooze, current_job
 from echomq.app.jobs.job_function import PlainJob
 from echomq.app.times import instant_ms
 from echomq.cli.demo.records import RecordKind, RecordWriter, RunRecord, hash_once
@@ -50,7 +50,7 @@ def demo_jobs(queue: str, home: Path, records: Path) -> DemoJobs:
     def hash_file(target: str, due_ms: int) -> None:
         hash_or_run(target, due_ms)
 
-    @mq.job(name="demo.hash_flaky", queue=queue, backoff=Fixed(RETRY_MS))
+    @mq.job(name="demo.hash_flaky", queue=queue, backoff=RETRY_MS / 1_000)
     def hash_flaky(target: str) -> None:
         tries[target] += 1
         if tries[target] <= FLAKY_FAILURES:
@@ -66,7 +66,7 @@ def demo_jobs(queue: str, home: Path, records: Path) -> DemoJobs:
             raise Snooze(milliseconds=SNOOZE_MS)
         hash_or_run(target)
 
-    @mq.job(name="demo.never_works", queue=queue, max_attempts=DEAD_FAILURES, backoff=Fixed(RETRY_MS))
+    @mq.job(name="demo.never_works", queue=queue, max_attempts=DEAD_FAILURES, backoff=RETRY_MS / 1_000)
     def never_works() -> None:
         note(RecordKind.FAILED, "dead")
         raise RuntimeError("this job always fails, to show a dead job")

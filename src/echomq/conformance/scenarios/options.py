@@ -94,14 +94,15 @@ def _reprocess_expiry(scene: ScenarioQueue) -> None:
 
 @scenario(
     "death_owed",
-    "A job that dies without sending a callback is recorded for later: in full if it has on_dead, otherwise only by "
-    "name.",
+    "Unless it was cancelled, a job that dies without sending a callback is recorded for later: in full if it has "
+    "on_dead, otherwise only by name.",
 )
 def _death_owed(scene: ScenarioQueue) -> None:
     whole = b'{"v":1,"job":"j","on_dead":"d"}'
     ids = [scene.job(payload) for payload in (whole, b'{"v":1,"job":"j","args":[1]}', b"no envelope")]
-    for job_id in ids:
-        scene.run(admin.cancel_job(scene.queue, job_id))
+    scene.run(admin.cancel_job(scene.queue, scene.job(whole)))
+    for job_id in _claim_ids(scene):
+        scene.run(jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="e"))
     owed = map(callbacks.OwedCallback.of, scene.run(callbacks.owed_callbacks(scene.queue)))
     scene.expect(
         "the callbacks still to be sent",

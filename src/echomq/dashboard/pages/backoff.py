@@ -6,7 +6,8 @@ import json
 from dataclasses import asdict, dataclass, replace
 from typing import Final
 
-from echomq.app.jobs.decorator_options import SHORTEST, JobOptions, default_backoff
+from echomq.app.jobs.backoff_option import SHORTEST, default_backoff
+from echomq.app.jobs.decorator_options import JobOptions
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import time_tabs
@@ -17,6 +18,8 @@ from echomq.protocol.errors import InvalidInputError
 
 _MAX_DELAYS: Final = 100
 """The maximum number of delays to compute. Later delays are assumed to equal the last computed one."""
+
+_UNITS: Final = {"hours": 3_600_000, "minutes": 60_000, "seconds": 1_000, "milliseconds": 1}
 
 _PICTURE: Final = """<div id="curve" data-curve="{curve}">
 <div class="head"><p class="big" id="sum">{total}</p>
@@ -127,7 +130,7 @@ def _curve_or_error(job: JobOptions) -> _Curve | str:
     try:
         return _curve(SHORTEST if job.backoff is default_backoff else job.backoff, job.max_attempts)
     except Exception as error:  # noqa: BLE001  (the app's own function may raise anything)
-        return f"The backoff function raised {error!r:.200}, so workers will wait one second instead."
+        return f"The backoff function raised {error!r:.200}, so workers will use the default backoff instead."
 
 
 def _curve(policy: Policy, tries: int, *, jitter: bool = False) -> _Curve:
@@ -137,14 +140,22 @@ def _curve(policy: Policy, tries: int, *, jitter: bool = False) -> _Curve:
     # Only call the policy with the attempt numbers that a worker would pass.
     waits = [delay_ms(policy, n) for n in range(1, min(tries, _MAX_DELAYS + 1))] or [0]
     if isinstance(policy, Fixed):
-        return _Curve(tries, waits, f"Fixed({policy.ms:_})", "fixed", policy.ms, max(policy.ms, SHORTEST.cap))
+        return _Curve(
+            tries, waits, f"Fixed({_as_timedelta(policy.ms)})", "fixed", policy.ms, max(policy.ms, SHORTEST.cap)
+        )
     if isinstance(policy, Exponential):
-        code = f"Exponential(base={policy.base:_}, cap={policy.cap:_})"
+        code = f"Exponential({_as_timedelta(policy.base)}, {_as_timedelta(policy.cap)})"
         return _Curve(tries, waits, code, base=policy.base, cap=policy.cap)
     name = str(getattr(policy, "__name__", ""))
     if not name.isidentifier():
         name = "..." if jitter else _as_list(waits)
     return _Curve(tries, waits, name, own=waits)
+
+
+def _as_timedelta(ms: int) -> str:
+    """Format a delay as Python code, in the largest unit that divides it. backoff.js does the same."""
+    unit, size = next((unit, size) for unit, size in _UNITS.items() if ms % size == 0)
+    return f"timedelta({unit}={ms // size})"
 
 
 def _as_list(waits_ms: list[int]) -> str:

@@ -8,7 +8,10 @@
   const it = JSON.parse($("curve").dataset.curve), most = Math.min(100, Math.ceil(it.tries / 25) * 25)
 
   const wait = (n) => it.own ? it.own[Math.min(n, it.own.length) - 1] : it.kind == "fixed" ? it.base : Math.min(it.cap, it.base * 2 ** (n - 1))
-  const python = (n) => String(n).replace(/\B(?=(\d{3})+$)/g, "_")
+  const python = (ms) => {
+    const [unit, size] = [["hours", 36e5], ["minutes", 6e4], ["seconds", 1e3], ["milliseconds", 1]].find(([, size]) => ms % size == 0)
+    return `timedelta(${unit}=${ms / size})`
+  }
 
   const width = () => svg.clientWidth
   const x = (n) => LEFT + (Math.min(n, most) - .5) / most * (width() - LEFT)
@@ -85,7 +88,7 @@
       set(text, name == "tries" ? { "text-anchor": px > w - 40 ? "end" : "middle" } : { x: right ? -14 : 14, y: right ? -12 : 20, "text-anchor": right ? "end" : "start" })
     }
 
-    const inner = it.kind == "fixed" ? `Fixed(${python(it.base)})` : `Exponential(base=${python(it.base)}, cap=${python(it.cap)})`
+    const inner = it.kind == "fixed" ? `Fixed(${python(it.base)})` : `Exponential(${python(it.base)}, ${python(it.cap)})`
     $("code").textContent = `max_attempts=${it.tries}, backoff=${it.own ? it.code : it.jitter ? `Jitter(${inner})` : inner}`
     $("sum").textContent = it.tries == 1 ? "Gives up at once" : `Gives up after ${it.own && it.tries > most ? "about " : ""}${long(sum)}` +
       (it.jitter ? ` at most, ${long(sum / 2)} on average` : "")

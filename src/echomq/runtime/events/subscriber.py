@@ -73,11 +73,6 @@ def cancel_request_in(data: bytes) -> tuple[str, str] | None:
             return None
 
 
-def is_death(data: bytes) -> bool:
-    """Return whether the event reports that a job was cancelled and is now dead."""
-    return b'"cancelled"' in data and b'"state":"dead"' in data
-
-
 class _Reader(Generic[S]):
     """The base of the async and blocking readers."""
 

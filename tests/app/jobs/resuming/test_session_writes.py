@@ -16,8 +16,6 @@ from support.apps import burst
 from support.postgres import Database
 from support.resuming import row, stop_now
 
-ROLLED_BACK = "the transaction around step 'first' was rolled back, but the step stays recorded"
-
 
 class Base(DeclarativeBase):
     pass
@@ -260,16 +258,3 @@ def test_a_cancelled_job_rolls_back_at_its_next_save(mq: EchoMQ, engine, db, mon
     job = load.enqueue()
     burst(mq)
     assert (job.state(), position(job), items(engine)) == (State.DEAD, b"", [])
-
-
-@pytest.mark.parametrize("waits", [False, True])
-def test_rolled_back_step_stays_recorded_and_logs_a_warning(mq: EchoMQ, engine, db, caplog, waits) -> None:
-    @mq.job(name="load")
-    def load(session: Session = db) -> None:
-        current_job().step("first", session.add, Item(n=1))
-        if waits:
-            current_job().sleep("nap", 0)
-
-    job = load.enqueue()
-    burst(mq)
-    assert (job.state(), items(engine), ROLLED_BACK in caplog.text) == (State.COMPLETED, [] if waits else [1], waits)

@@ -1,6 +1,5 @@
-"""Inside a job's own atomic block, a cursor's save counts only with the commit, and a stop waits."""
+"""In a job's own atomic block, a cursor's save counts only with the commit, a step can't write, and a stop waits."""
 
-import logging
 import os
 from contextlib import suppress
 from functools import partial
@@ -38,11 +37,51 @@ def fails_after_a_save():
             assert (row, current_job().attempt) != (3, 1)
 
 
-@app.job(backoff=0)
-def fails_after_a_step(rolls_back):
+def create(name):
+    return Group.objects.create(name=name).pk
+
+
+@transaction.atomic
+def create_and_commit(name):
+    return create(name)
+
+
+@app.job
+def creates(name):
+    create(name)
+
+
+def suppressing(function):
+    def call():
+        with suppress(Exception):
+            function()
+
+    return call
+
+
+STEPS = {
+    "writes": lambda: [create("x"), seen.append("went on")],
+    "writes in a savepoint": lambda: create_and_commit("x"),
+    "catches the refusal": suppressing(lambda: create("x")),
+    "leaves work for the commit": lambda: transaction.on_commit(int),
+    "reads": lambda: [*Group.objects.select_for_update().values_list("name", flat=True)],
+    "saves a cursor": lambda: current_job().cursor("rows", 0).save(1),
+    "sends a job": lambda: creates.enqueue("sent").id,
+}
+
+
+@app.job
+def has_a_step_in_a_block(how):
     with transaction.atomic():
-        current_job().step("create", lambda: Group.objects.create(name="1").pk)
-        assert not rolls_back or current_job().attempt == 2
+        create(how)
+        transaction.on_commit(int)
+        current_job().step("first", STEPS[how])
+
+
+@app.job
+def has_a_block_in_a_step():
+    current_job().step("first", create_and_commit, "1")
+    current_job().step("second", create, "2")
 
 
 @app.job
@@ -72,7 +111,7 @@ def stopped():
     for row in (1, 2):
         with transaction.atomic():
             for name in "ab":
-                job.step(f"{row}{name}", lambda name: Group.objects.create(name=name).pk, f"{row}{name}")
+                create(job.step(f"{row}{name}", str, f"{row}{name}"))
             done.save(row)
             transaction.on_commit(lambda: seen.append(position()))
     job.step("outside", seen.append, "outside")
@@ -105,12 +144,24 @@ class OnServer:
         app.drain_blocking(retries=True, concurrency=1)
         assert names() == "1234"
 
-    def test_step_in_a_rolled_back_transaction_logs_a_warning(self):
-        with self.assertLogs("echomq", logging.WARNING) as logs:
-            fails_after_a_step.enqueue(True)
-            fails_after_a_step.enqueue(False)
-            app.drain_blocking(retries=True, concurrency=1)
-        assert sum("the transaction around step 'create' was rolled back" in each for each in logs.output) == 1
+    def test_step_that_writes_in_an_open_block_makes_the_job_dead(self):
+        sent = [has_a_step_in_a_block.enqueue(how) for how in list(STEPS)[:4]]
+        app.drain_blocking(concurrency=1)
+        for job in sent:
+            assert "step 'first' writes in a transaction that it leaves open" in job.info().error
+            assert (job.state(), job.info().steps) == ("dead", ())
+        assert (names(), seen) == ("", [])
+
+    def test_step_that_does_not_write_works_in_an_open_block(self):
+        for how in list(STEPS)[4:]:
+            has_a_step_in_a_block.enqueue(how)
+        assert app.drain_blocking(concurrency=1, raise_errors=True).completed == 4
+
+    def test_step_that_commits_works_in_the_callers_block(self):
+        with transaction.atomic():
+            has_a_block_in_a_step.enqueue()
+            app.drain_blocking(raise_errors=True)
+        assert names() == "12"
 
 
 class Uncommitted(OnServer, InTransaction):
@@ -120,10 +171,8 @@ class Uncommitted(OnServer, InTransaction):
 class Committed(OnServer, Committing):
     def test_cursor_is_stored_once_after_the_on_commit_hooks_have_run(self):
         sends_on_commit.enqueue()
-        with self.assertLogs("echomq", logging.WARNING) as logs:
-            app.drain_blocking(retries=True, raise_errors=True)
+        app.drain_blocking(retries=True, raise_errors=True)
         assert seen == [*((row, "") for row in (1, 2, 1, 2, 3, 4)), "4"]
-        assert "rolled back" not in "".join(logs.output)
 
     def test_cursor_save_in_a_rolled_back_savepoint_is_discarded(self):
         with_savepoints.enqueue()
@@ -142,3 +191,9 @@ class Eager(InTransaction):
         with app.eager(raise_errors=True):
             fails_after_a_save.enqueue()
         assert names() == "1234"
+
+    def test_only_the_jobs_own_blocks_keep_a_step_from_writing(self):
+        with app.eager(), transaction.atomic():
+            sent = [has_a_block_in_a_step.enqueue(), *map(has_a_step_in_a_block.enqueue, ["writes", "sends a job"])]
+            assert [job.state() for job in sent] == ["completed", "dead", "completed"]
+        assert names() == "12sends a jobsent"

@@ -127,13 +127,23 @@ class Results(Committing):
         assert heard == [result.enqueued_at + timedelta(hours=1)] * 3
         assert result.task.run_after == timedelta(hours=1)
 
-    def test_returned_instruction_fails_the_task_and_the_log_says_to_raise_it(self):
+    def test_returned_instruction_counts_as_raised(self):
         for returning in (tasks.returns_snooze, tasks.areturns_snooze):
             result = returning.enqueue()
-            with self.assertLogs("echomq.worker", "WARNING") as logs:
-                drain()
-            assert sum("returned Snooze, which has no effect unless it is raised" in line for line in logs.output) == 1
-            assert refreshed(result).status == "FAILED"
+            drain()
+            assert (refreshed(result).status, mq.handle(result.id).state()) == ("READY", "scheduled")
+
+    def test_returned_generator_or_coroutine_is_run(self):
+        sent = [tasks.returns_work.enqueue(kind) for kind in ("generator", "async generator", "coroutine")]
+        sent += [tasks.areturns_work.enqueue(kind) for kind in ("async generator", "coroutine")]
+        drain(raise_errors=True)
+        assert [refreshed(result).return_value for result in sent] == [[0]] * 5
+
+    def test_task_as_a_callback_runs_in_its_jobs_queue_unless_it_names_another(self):
+        for callback in (tasks.notes_its_queue, tasks.notes_its_mail_queue):
+            mq.jobs[tasks.count.module_path].options(queue="idle", on_success=callback.module_path).enqueue()
+        drain(raise_errors=True)
+        assert sorted(tasks.ran) == [mq.full_queue_name("idle"), mq.full_queue_name("mail")]
 
     def test_error_for_a_model_as_an_argument_says_to_send_its_id(self):
         with pytest.raises(TypeError, match=r"send plain data instead, such as the object's id"):

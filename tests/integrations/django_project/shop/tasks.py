@@ -187,6 +187,41 @@ async def areturns_snooze():
     return Snooze(60)
 
 
+def _rows():
+    yield Group.objects.count()
+
+
+async def _arows():
+    yield await Group.objects.acount()
+
+
+async def _count():
+    return _arows()
+
+
+_WORK = {"generator": _rows, "async generator": _arows, "coroutine": _count}
+
+
+@task
+def returns_work(kind):
+    return _WORK[kind]()
+
+
+@task
+async def areturns_work(kind):
+    return _WORK[kind]()
+
+
+@task
+def notes_its_queue(success):
+    ran.append(current_job().queue)
+
+
+@task(queue_name="mail")
+def notes_its_mail_queue(success):
+    ran.append(current_job().queue)
+
+
 @task
 def returns_no_json():
     return object()
@@ -213,7 +248,7 @@ def retried(context, number):
     return _on_attempt(context, number)
 
 
-@task(takes_context=True, backoff=3600)
+@task(takes_context=True, backoff=[3600])
 async def aretried(context, number):
     return _on_attempt(context, number)
 

@@ -5,6 +5,7 @@ import asyncio
 from echomq import Failure, Success
 from echomq.errors import JobCancelled, JobFailed
 from echomq.protocol.keys import keys
+from support.deaths import kill
 from support.faults.scenarios import scenario, variants
 
 
@@ -42,14 +43,14 @@ def on_failure_and_dead(world):
 
 
 @scenario
-def on_dead_of_cancelled(world):
+def on_dead_outside_a_run(world):
     def send(app):
         return app.say.options(on_dead=app.clean_up.options(queue="b")).after(hours=1).enqueue("x")
 
     define_callbacks(world)
     world.start_workers()
     job = world.without_faults(send)
-    world.retry(lambda app: app.mq.cancel(job.id))
+    world.retry(lambda app: app.mq.run(kill("a", job.id)))
     world.expect("clean up x", dead=1)
 
 
@@ -62,12 +63,12 @@ def on_dead_beyond_keep_dead(world):
         world.record("refund")
         world.check(outcome.args, "the callback has no arguments")
 
-    def send_and_cancel(app):
+    def send_and_kill(app):
         app.mq.queue("a").set(keep_dead=0)
-        app.mq.remote("charge", queue="a").enqueue("x").cancel()
+        app.mq.run(kill("a", app.mq.remote("charge", queue="a").enqueue("x").id))
 
     world.skip_fallbacks()
-    world.without_faults(send_and_cancel)
+    world.without_faults(send_and_kill)
 
     @world.job(on_dead="refund")
     async def charge(order: str) -> None: ...

@@ -135,9 +135,6 @@ DUTIES = {
     "on_dead of an expired job": Timed(
         lambda app, probe: app.snoozes.options(expires=0.5, on_dead=app.callback).aenqueue(probe, time.time() + 1)
     ),
-    "on_dead of a cancelled job": Timed(
-        lambda app, probe: cancel_later(app.empty.options(on_dead=app.callback).after(hours=1), probe)
-    ),
     "notice": Timed(lambda app, probe: flow(app.in_other_queue.s(probe), [app.empty.after(1).s(probe)]).aenqueue()),
     "other queue": Timed(lambda app, probe: send_later(app.in_other_queue, probe)),
     "new job without a priority": Timed(lambda app, probe: send_later(app.ordinary, probe)),

@@ -8,8 +8,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from echomq import Failure, admin, flow, jobs
+from echomq import Failure, flow, jobs
 from echomq.app.execution import unknown_jobs
+from support.deaths import kill
 from support.faults.timeliness.measures import LOAD_S
 
 NEW_JOB = "new job without a priority"
@@ -86,25 +87,25 @@ async def unknown(app, count=1_000):
     await spread(app, app.mq.remote("newer", queue="a"), count, 1)
 
 
-async def cancel(app, ids):
+async def kill_all(app, ids):
     conn = await app.mq.aconnection()
-    await conn.run_many([admin.cancel_job("a", job_id) for job_id in ids])
+    await conn.run_many([kill("a", job_id) for job_id in ids])
 
 
 async def dead_jobs(app):
-    await cancel(app, [job.id for job in await app.mq.aenqueue_many(app.work.s() for _ in range(2_500))])
+    await kill_all(app, [job.id for job in await app.mq.aenqueue_many(app.work.s() for _ in range(2_500))])
 
 
 async def callbacks(app):
     charge = app.mq.remote("charge", queue="a")
-    await cancel(app, [job.id for job in await app.mq.aenqueue_many(charge.s(order) for order in range(600))])
+    await kill_all(app, [job.id for job in await app.mq.aenqueue_many(charge.s(order) for order in range(600))])
 
 
 async def notices(app):
     """Many children have ended, and their parents in another queue have yet to learn of it."""
     for _ in range(25):
         await flow(app.in_unserved.s(), [app.work.s() for _ in range(100)]).aenqueue()
-    await cancel(app, await app.mq.arun(jobs.browse("a", limit=2_500)))
+    await kill_all(app, await app.mq.arun(jobs.browse("a", limit=2_500)))
 
 
 async def everything(app):
@@ -125,7 +126,7 @@ async def huge_unknown_pile(app):
     await unknown(app, 1_200)
 
 
-_BEHIND_OWED = dict.fromkeys(["on_dead of an expired job", "on_dead of a cancelled job"], 4)
+_BEHIND_OWED = {"on_dead of an expired job": 4}
 _BEHIND_DUE_JOBS = dict.fromkeys(
     ["delay", "retry", "snooze", "sleep", "on_success", "on_dead of an expired job", "notice"], 4
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from echomq.app.default_names import may_mean
 from echomq.app.inspect.overview import Backlog, HoldReason, QueueOverview, job_name, lane_hold, queue_holds
 from echomq.app.inspect.waiting.reasons import Explanation, Reason
 from echomq.app.inspect.waiting.row_words import hours_wait_words, wait_words
@@ -115,11 +116,11 @@ def unknown_names(names: Iterable[str | None], workers: Sequence[WorkerInfo]) ->
     known = [worker.jobs for worker in workers if worker.alive]
     if not known or None in known:
         return []
-    known_names = {name for jobs in known for name in jobs or ()}
+    known_names = {name for jobs in known for name in jobs or ()}  # a heartbeat doesn't list other import paths
     return [
         name
         for name in dict.fromkeys(names)
-        if name and name not in known_names and not _is_alias_of_known(name, known_names)
+        if name and name not in known_names and not any(may_mean(name, own) for own in known_names)
     ]
 
 
@@ -128,16 +129,6 @@ def load_problem(names: Iterable[str | None], workers: Sequence[WorkerInfo]) -> 
     live = [worker for worker in workers if worker.alive]
     is_blocked = live and any(all(name in worker.cannot_run for worker in live) for name in names)
     return live[0].load_problem if is_blocked else None
-
-
-def _is_alias_of_known(name: str, known: Iterable[str]) -> bool:
-    """Whether `name` may refer to a known job whose module was imported under another path.
-
-    An example is `app.tasks.send` for `tasks.send`. Workers don't report such alternative names in their heartbeats.
-    The same rule is in `find_capable_worker.lua`.
-    """
-    pairs = ((name, other) if len(name) < len(other) else (other, name) for other in known)
-    return any("." in short and long.endswith(f".{short}") for short, long in pairs)
 
 
 def rate_text(limits: QueueSettings) -> str:

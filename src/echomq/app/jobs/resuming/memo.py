@@ -23,9 +23,8 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Generator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
-from functools import partial
 from hashlib import sha256
 from types import CoroutineType
 from typing import Any, Final, NoReturn, TypeVar
@@ -35,7 +34,8 @@ from echomq.app.errors import SerializationError
 from echomq.app.jobs.resuming.checked_calls import is_cleaning_up
 from echomq.app.jobs.resuming.memo_state import MemoState
 from echomq.app.jobs.resuming.step_values import StepValue, split_unset, type_of_cursor, with_unset
-from echomq.app.jobs.resuming.transactions import OpenTransaction, Transaction, atomic_blocks
+from echomq.app.jobs.resuming.step_writes import committing
+from echomq.app.jobs.resuming.transactions import Transaction, WatchedSession, atomic_blocks
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Suspended
 from echomq.app.payload.losses import loss_warnings_of
 from echomq.app.payload.memo_values import MemoValue, unset_bytes, words
@@ -60,6 +60,10 @@ _MAX_STANDING_AGE_S: Final = 0.1
 After that, a new step asks the server again, because the process may have been paused and lost its lease.
 """
 _RETRY_S: Final = 0.2
+_UNCOMMITTED: Final = (
+    "writes in a transaction that it leaves open, so a rollback would lose the write while the step stays recorded: "
+    "begin and commit the transaction inside the step, or write outside any step"
+)
 
 _enclosing_steps: Final[ContextVar[frozenset[str]]] = ContextVar("echomq_steps", default=frozenset())
 """The memo entries of the steps that enclose the current code."""
@@ -78,7 +82,7 @@ class Memo:
         claimed: Claimed,
         active: ActiveJob | None,
         state: MemoState,
-        sessions: Sequence[OpenTransaction],
+        sessions: Sequence[WatchedSession],
     ) -> None:
         self.mq, self.queue, self.id, self.entries = mq, queue, claimed.id, state.entries
         self._claimed, self._active, self._state, self._sessions = claimed, active, state, sessions
@@ -187,10 +191,14 @@ class Memo:
         blocks = atomic_blocks()
         if self.mq.backend.eager is not None:
             self._state.eager_transactions.update(blocks)
-        for open_transaction in self._sessions:
-            if (found := open_transaction()) is not None:
+        for session in self._sessions:
+            if (found := session.open_transaction()) is not None:
                 blocks.append(found)
         return blocks
+
+    def committing(self, entry: str) -> AbstractContextManager[None]:
+        """Return a block for a step's function, which marks the job dead if the step leaves a write uncommitted."""
+        return committing(self._sessions, lambda: self.die(f"{words(entry)} {_UNCOMMITTED}"))
 
     # Methods that reserve the names of steps, cursors and waits
 
@@ -426,8 +434,6 @@ class Memo:
         if unset:  # write this first, so that no run finds the value without it
             yield from self.write(_unset_entry(entry, data), unset)
         recorded = yield from self.write(entry, data)
-        for transaction in self.open_transactions():
-            transaction.listeners[self.id, entry] = partial(_warn_if_rolled_back, self.id, entry)
         return restored if recorded is data else self.restored(entry, form)
 
     def _note_standing(self, standing: memo.Standing, asked_at: float) -> None:
@@ -485,16 +491,6 @@ def _unset_entry(entry: str, data: bytes) -> str:
 def _own_bytes(entry: str, data: bytes) -> int:
     """Return how many of an entry's bytes are EchoMQ's own, and so don't count towards the memo's size limit."""
     return len(data) if entry.startswith(memo.OWN_PREFIX) else unset_bytes(data)
-
-
-def _warn_if_rolled_back(job_id: str, entry: str, ended: Transaction) -> None:
-    if not ended.committed:
-        _log.warning(
-            "job %s: the transaction around %s was rolled back, but the step stays recorded and won't run again; let "
-            "the step's function commit its own work",
-            job_id,
-            words(entry),
-        )
 
 
 def _task_or_thread() -> int:

@@ -41,7 +41,8 @@ class Resumable:
         """Call `function` and record what it returns. A later run of the job gets that value without the call.
 
         The value is stored like a result, according to the function's return annotation. An interrupted step runs
-        again, so it must be safe to repeat. If the function raises, nothing is recorded.
+        again, so it must be safe to repeat. If the function raises, nothing is recorded. If it writes in a database
+        transaction and leaves that open, the job is dead.
 
         Example:
             ```python
@@ -64,7 +65,7 @@ class Resumable:
             if not memo.starts(entry, form):
                 close_unused(function, given)
                 return cast("T", memo.restored(entry, form))
-            with interruptions.Deferral(defers=False):
+            with memo.committing(entry), interruptions.Deferral(defers=False):
                 value = function(*args, **kwargs)
             if inspect.iscoroutine(value):
                 value.close()
@@ -82,11 +83,12 @@ class Resumable:
             if not memo.starts(entry, form):
                 close_unused(function, given)
                 return cast("T", memo.restored(entry, form))
-            value: object = function(*args, **kwargs)
-            # Accept a function that is not async, too. It has already done its work by now, so failing the job would
-            # only repeat that work.
-            if inspect.isawaitable(value):
-                value = await value
+            with memo.committing(entry):
+                value: object = function(*args, **kwargs)
+                # Accept a function that is not async, too. It has already done its work by now, so failing the job
+                # would only repeat that work.
+                if inspect.isawaitable(value):
+                    value = await value
             return cast("T", await memo.arun(memo.keep, entry, form, value))
 
     @checked("job.cursor('users', 0), with a name and a starting value")

@@ -15,8 +15,8 @@ from typing import Any, cast
 import msgspec
 
 from echomq.app.app import App
+from echomq.app.default_names import job_name
 from echomq.app.errors import EnvelopeError
-from echomq.app.jobs.default_names import job_name
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import decode, decode_body, name_in
 from echomq.app.schedules.declared import DeclaredSchedule

@@ -15,7 +15,7 @@ import sys
 from traceback import walk_stack
 from types import FrameType
 
-from echomq.app.jobs.default_names import script_module
+from echomq.app.default_names import script_module
 from echomq.app.processes import process_link
 from echomq.app.processes.app_loader import Address
 from echomq.identity.errors import InvalidInputError

@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
--- retry: after a failed attempt, schedule the job again or make it dead (protocol §3, §5). A job that would be retried
--- but was cancelled meanwhile becomes dead as cancelled.
+-- retry: after a failed attempt, schedule the job again or make it dead (protocol §3, §5). A job that was cancelled
+-- meanwhile becomes dead as cancelled.
 -- To run a dead job again, see reprocess.lua.
 -- KEYS[1] -> active   KEYS[2] -> schedule   KEYS[3] -> dead   KEYS[4] -> row
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> delay ms   ARGV[4] -> max attempts   ARGV[5] -> error
@@ -89,9 +89,11 @@ else
   -- If the job's `expires` passed while it waited for a retry, keep the previous attempt's error in the reason.
   local before = string.find(ARGV[5], '^expired: ') and redis.call('HGET', row_of(id), 'last_error')
   local reason = before and ARGV[5] .. '; before that it failed with ' .. before or ARGV[5]
+  -- If a cancelled job would have died anyway, keep its error after the request's reason.
+  if cancel_request and not string.find(reason, '^cancelled') then reason = cancel_request .. ', after ' .. reason end
   -- If no on_dead callback came with this call, move_to_dead lists the job in `owed`, for a worker to enqueue one.
   move_to_dead(id, cancel_reason or reason, has_parent, (ARGV[10] or '') ~= '')
-  enqueue_callback(10)
+  if not cancel_request then enqueue_callback(10) end
 end
 enqueue_callback(7)
 -- One job fewer is active, which may let another start under the queue's concurrency limit.

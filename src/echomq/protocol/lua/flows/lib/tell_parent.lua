@@ -11,16 +11,16 @@
 -- @include dedup_key_free
 
 -- Make a job dead without notifying its parent. The caller has removed it from its set. `has_callback` means that the
--- caller enqueues the on_dead callback itself.
+-- caller enqueues the on_dead callback itself. A cancellation gets no such callback.
 local function mark_dead(id, reason, has_callback)
   local row = row_of(id)
   redis.call('ZADD', base .. 'dead', 0, id)
   redis.call('HSET', row, 'state', 'dead', 'last_error', reason, 'died_ms', string.format('%.0f', now))
   -- Included inside this block so that calls in which no job dies avoid the cost of defining the function.
   -- @include count_death
-  count_death(id, reason)
+  local is_cancelled = count_death(id, reason)
   free_dedup_key(id, redis.call('HGET', row, 'dedup'))
-  if not has_callback then owe_callback(id, reason) end
+  if not (has_callback or is_cancelled) then owe_callback(id, reason) end
   publish_ended({ id })
 end
 

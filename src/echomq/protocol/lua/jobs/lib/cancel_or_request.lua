@@ -1,6 +1,5 @@
 -- Make a job dead as cancelled, or ask its worker to cancel it. For the replies, see cancel_job.lua.
--- Workers subscribe only to `cancels`, so the event is also published there if a worker has to act on it (protocol
--- §10).
+-- Workers subscribe only to `cancels`, so the event for an active job is also published there (protocol §10).
 -- @include job_place
 -- @include check_types
 -- @include move_to_dead
@@ -9,9 +8,7 @@
 local function publish_cancelled(id, reason, state)
   local event = { event = 'cancelled', job = id, error = reason, state = state }
   publish_event(event)
-  if state == 'active' or redis.call('EXISTS', base .. 'owed') == 1 then
-    best_effort('PUBLISH', base .. 'cancels', cjson.encode(event))
-  end
+  if state == 'active' then best_effort('PUBLISH', base .. 'cancels', cjson.encode(event)) end
 end
 
 local function cancel_or_request(id, reason)

@@ -34,14 +34,25 @@ def job_name(function: Callable[..., object]) -> str:
 
 
 def names_by_path(function: Callable[..., object]) -> list[str]:
-    """Return every default job name that a function could have, depending on which parent folder is on `sys.path`."""
+    """Return the default job names that mean this function if another of its parent folders is on `sys.path`."""
     file = getattr(sys.modules.get(getattr(function, "__module__", "")), "__file__", None)
     if not isinstance(file, str):
         return []
     script = Path(file).absolute()
     module = script.parent if script.stem == "__init__" else script
     dotted = (_dotted(module, folder) for folder in module.parents)
-    return [f"{path}.{getattr(function, '__qualname__', '')}" for path in dotted if path]
+    names, own = (f"{path}.{getattr(function, '__qualname__', '')}" for path in dotted if path), job_name(function)
+    return [name for name in names if may_mean(name, own)]
+
+
+def may_mean(sent: str, own: str) -> bool:
+    """Whether the name `sent` can be another import path of the job `own`: with more folders in front, or no `src`.
+
+    Any other shorter name can belong to another module, as `tasks.send` does beside `billing.tasks.send`. The same rule
+    is in `find_capable_worker.lua`.
+    """
+    own = own.removeprefix("src.")
+    return "." in own and f".{sent}".endswith(f".{own}")
 
 
 def script_module(main: ModuleType | None) -> str | None:
