@@ -23,7 +23,7 @@ from echomq.app.execution.middleware_runner import MiddlewareRunner
 from echomq.app.execution.retry_decision import outcome_of_error
 from echomq.app.execution.returned_coroutines import unless_cancelled
 from echomq.app.jobs.deciding_error import deciding_error
-from echomq.app.jobs.job_context import ContextSource, JobContext, afinish_steps
+from echomq.app.jobs.job_context import ContextSource, JobContext, afinish_steps, check_return
 from echomq.app.jobs.resuming.memo import Memo
 from echomq.app.jobs.resuming.memo_state import MemoState
 from echomq.app.jobs.resuming.transactions import WatchedSession
@@ -169,8 +169,8 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
                 )
                 if value is not None and type(value := finished(value)) is CoroutineType:
                     value = await afinished(value)
-                if self.memo_state is not None:
-                    self.memo_state.check_return()
+                if self.memo_state is not None or (limit is not None and limit.expired):
+                    check_return(context or self.context(active))
             except BaseException as error:
                 try:
                     if self.memo_state is not None:

@@ -19,7 +19,7 @@ from echomq.app.execution.dependency_injection import Created, LoopManager, Need
 from echomq.app.execution.django_shared_thread import close_broken_connections
 from echomq.app.execution.returned_coroutines import await_for_thread
 from echomq.app.execution.side_threads import SideThreads, await_on_loop
-from echomq.app.jobs.job_context import JobContext, afinish_steps, check_return, failed_by_timeout
+from echomq.app.jobs.job_context import JobContext, afinish_steps, check_return
 from echomq.app.jobs.middleware import Hook, Layer
 from echomq.app.jobs.returned_values import afinished, finished
 from echomq.identity.callables import is_awaitable
@@ -66,7 +66,7 @@ class MiddlewareRunner:
                 await (layer.before(self._job) if layer.before_is_async else self._hook_in_side_thread(layer.before))
             self._entered.append(layer)
         if not self._needs:
-            return await self._aresult(await function(*args, **kwargs))
+            return await function(*args, **kwargs)  # the caller finishes the value, before `leave`
         value: object = None
         failure: BaseException | None = None
         run, created = self._job.internal_run, Created()
@@ -74,7 +74,8 @@ class MiddlewareRunner:
             try:
                 given = await resolve(self._needs, self._values, stack, self._side_threads, created)
                 run.note_dependencies((*given.values(), *created.values()))
-                value = await self._aresult(await function(*args, **kwargs, **given))
+                value = await afinished(await function(*args, **kwargs, **given))
+                check_return(self._job)
             except BaseException as error:
                 failure = error
                 await afinish_steps(self._job, error)  # finish the steps before their dependencies are closed
@@ -139,6 +140,7 @@ class MiddlewareRunner:
                 given = resolve_in_thread(self._needs, self._values, stack, self._loop, created)
                 run.note_dependencies((*given.values(), *created.values()))
                 value = self._result(function(*args, **kwargs, **given), token)
+                check_return(self._job)
             except BaseException as error:
                 fork_guard.end_if_forked(self._forks)
                 failure = error
@@ -155,9 +157,9 @@ class MiddlewareRunner:
         raised: BaseException | None = None
         while self._entered:
             entered = self._entered.pop()
+            if error is None:
+                raised = error = self._job.internal_failed_by_timeout()  # the time can also run out in a hook
             if not isinstance(entered, Layer):
-                if error is None:
-                    raised = error = failed_by_timeout(self._job)  # the time may have run out since the return
                 try:
                     entered(*_exit_arguments(error))
                 except BaseException as other:  # noqa: BLE001  (it counts as the job's)
@@ -174,17 +176,10 @@ class MiddlewareRunner:
         return raised
 
     def _result(self, returned: object, token: RunToken | None) -> object:
-        """Finish what the function has returned, and raise if the run must not succeed."""
         fork_guard.end_if_forked(self._forks)
-        if is_awaitable(value := finished(returned)):
-            value = await_on_loop(self._loop, await_for_thread(value, self._job, token or RunToken()))
-        check_return(self._job)
-        return value
-
-    async def _aresult(self, returned: object) -> object:
-        value = await afinished(returned)
-        check_return(self._job)
-        return value
+        if not is_awaitable(value := finished(returned)):
+            return value
+        return await_on_loop(self._loop, await_for_thread(value, self._job, token or RunToken()))
 
     def _enter(self, manager: Any) -> None:
         manager.__enter__()
@@ -222,7 +217,7 @@ class _TimedStack(ExitStack):
         return value
 
     def _check(self, kind: object, *_: object) -> None:
-        if kind is None and (timeout := failed_by_timeout(self._job)) is not None:
+        if kind is None and (timeout := self._job.internal_failed_by_timeout()) is not None:
             raise timeout
 
 
