@@ -74,8 +74,8 @@ def test_max_attempts_and_backoff_each_keep_their_default_when_the_other_is_set(
         (Exponential(2, 60), "Exponential(timedelta(seconds=2), timedelta(seconds=60))"),
         (Exponential(timedelta(seconds=1), 9_000), "Exponential(timedelta(seconds=1), timedelta(seconds=9000))"),
         (Jitter(Jitter(Fixed(30))), "Fixed(timedelta(seconds=30))"),
-        (lambda failures: 30 * failures, "return timedelta(seconds=30)"),
-        (Jitter(lambda failures: 0.5), "return timedelta(seconds=0.5)"),
+        (lambda failures: 30 * failures, "return timedelta(seconds=...)"),
+        (Jitter(lambda failures: 0.5), "return timedelta(seconds=...)"),
     ],
 )
 def test_plain_number_in_a_policy_is_refused_with_the_line_to_write(backoff, line: str) -> None:
@@ -87,7 +87,7 @@ def test_plain_number_in_a_policy_is_refused_with_the_line_to_write(backoff, lin
 def test_function_that_returns_a_number_only_later_gets_the_default_delay(monkeypatch, caplog) -> None:
     monkeypatch.setattr(random, "randint", min)
     assert delays({"backoff": lambda failures: [0, 30, 5 * MS][failures - 1], "max_attempts": 4}, {}) == [0, 2_000, 5]
-    assert caplog.text.count("write `return timedelta(seconds=30)`") == 1
+    assert caplog.text.count("write `return timedelta(seconds=...)`") == 1
 
 
 def test_function_that_needs_a_running_job_is_accepted() -> None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import nullcontext
+from datetime import date
 from itertools import product
 
 import pytest
@@ -101,3 +103,14 @@ def test_value_that_is_only_iterable_or_a_class_is_not_run(mq: EchoMQ, host):
         if host == "worker":
             burst(mq)
         assert ([job.state() for job in sent], list(rows)) == ([State.COMPLETED] * 2, [1, 2])
+
+
+@pytest.mark.parametrize("annotation", [Iterator[date], Iterable[date], Generator[date, None, None]])
+def test_items_of_a_returned_generator_are_restored_by_the_annotation(mq: EchoMQ, annotation):
+    def days():
+        return (date(2030, 1, day) for day in (1, 2))
+
+    days.__annotations__["return"] = annotation
+    job = mq.job(days).enqueue()
+    burst(mq)
+    assert job.get(0) == [date(2030, 1, 1), date(2030, 1, 2)]

@@ -67,7 +67,7 @@ def _checking_delays(function: Callable[[int], object]) -> Policy:
 
     def checked(delay: object) -> timedelta:
         if _lacks_unit(delay):
-            raise _no_unit_error("return {}", delay)
+            raise _no_unit_error("return {}", "...")
         return cast("timedelta", delay)
 
     first: object = 0
