@@ -83,10 +83,14 @@ def test_returned_instruction_counts_as_raised(mq: EchoMQ, queue):
         yield 1
         return plain(number)
 
+    def batch(numbers):
+        return map(plain, numbers)
+
+    async def async_batch(numbers):
+        return batch(numbers)
+
     functions = [mq.job(backoff=3_600)(function) for function in (plain, coroutine, stream)]
-    functions.append(
-        mq.batch(name="batch", queue=f"{queue}-rows", size=9, backoff=3_600)(lambda rows: map(plain, rows))
-    )
+    functions += [mq.batch(queue=f"{queue}-rows", size=9, backoff=3_600)(function) for function in (batch, async_batch)]
     sent = [[function.enqueue(number) for number in range(len(ENDS))] for function in functions]
     burst(mq)
     for jobs in sent:

@@ -196,12 +196,13 @@ def test_cancelled_active_child_fails_its_parent(scene: Scene, way: str) -> None
     assert scene.row(parent)[b"last_error"].endswith(b"cancelled: stop")
 
 
-def test_cancelled_job_failing_its_last_attempt_is_cancelled_and_keeps_its_error(scene: Scene) -> None:
+@pytest.mark.parametrize(("error", "stored"), [("boom", b"cancelled, after boom"), ("cancelled: x", b"cancelled: x")])
+def test_cancelled_job_failing_its_last_attempt_is_cancelled_and_keeps_its_error(scene: Scene, error, stored) -> None:
     job_id = make_active(scene)
     scene.run(admin.cancel_job(scene.queue, job_id))
-    call = jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="boom")
+    call = jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error=error)
     assert scene.run(call) is RetryReply.DEAD
-    assert scene.row(job_id)[b"last_error"] == b"cancelled, after boom"
+    assert scene.row(job_id)[b"last_error"] == stored
 
 
 def test_cancelled_job_does_not_count_toward_its_lane_limit(scene: Scene) -> None:

@@ -93,6 +93,7 @@ WRITES = {
         session, lambda: session.add(Order(id=3)), is_kept=True
     ),
     "writes after a rollback": lambda session, order: [session.rollback(), set_state(session, order)],
+    "writes after an inner step": lambda session, order: [current_job().step("inner", int), session.add(Line())],
     "catches an inner step's error": write_in_a_failing_step,
 }
 HARMLESS = {
@@ -120,7 +121,7 @@ def test_only_a_steps_own_open_write_makes_the_job_dead(mq: EchoMQ, engine, befo
     burst(mq, concurrency=1)
     ends = {how: (job.info().error or job.state())[: len(LEFT_OPEN)] for how, job in sent.items()}
     assert ends == dict.fromkeys(WRITES, LEFT_OPEN) | dict.fromkeys(HARMLESS, State.COMPLETED)
-    assert not any(sent[how].info().steps for how in WRITES)
+    assert "work" not in {step.name for how in WRITES for step in sent[how].info().steps}
 
 
 def test_step_that_commits_is_recorded_and_its_write_stays(mq: EchoMQ, engine):

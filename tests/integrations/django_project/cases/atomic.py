@@ -51,6 +51,10 @@ def creates(name):
     create(name)
 
 
+@app.job
+def nothing(): ...
+
+
 def suppressing(function):
     def call():
         with suppress(Exception):
@@ -62,6 +66,7 @@ def suppressing(function):
 STEPS = {
     "writes": lambda: [create("x"), seen.append("went on")],
     "writes in a savepoint": lambda: create_and_commit("x"),
+    "writes after it has sent a job": lambda: [nothing.enqueue().id, create("x")],
     "catches the refusal": suppressing(lambda: create("x")),
     "leaves work for the commit": lambda: transaction.on_commit(int),
     "reads": lambda: [*Group.objects.select_for_update().values_list("name", flat=True)],
@@ -145,7 +150,7 @@ class OnServer:
         assert names() == "1234"
 
     def test_step_that_writes_in_an_open_block_makes_the_job_dead(self):
-        sent = [has_a_step_in_a_block.enqueue(how) for how in list(STEPS)[:4]]
+        sent = [has_a_step_in_a_block.enqueue(how) for how in list(STEPS)[:5]]
         app.drain_blocking(concurrency=1)
         for job in sent:
             assert "step 'first' writes in a transaction that it leaves open" in job.info().error
@@ -153,7 +158,7 @@ class OnServer:
         assert (names(), seen) == ("", [])
 
     def test_step_that_does_not_write_works_in_an_open_block(self):
-        for how in list(STEPS)[4:]:
+        for how in list(STEPS)[5:]:
             has_a_step_in_a_block.enqueue(how)
         assert app.drain_blocking(concurrency=1, raise_errors=True).completed == 4
 
@@ -194,6 +199,9 @@ class Eager(InTransaction):
 
     def test_only_the_jobs_own_blocks_keep_a_step_from_writing(self):
         with app.eager(), transaction.atomic():
-            sent = [has_a_block_in_a_step.enqueue(), *map(has_a_step_in_a_block.enqueue, ["writes", "sends a job"])]
+            sent = [
+                has_a_block_in_a_step.enqueue(),
+                *map(has_a_step_in_a_block.enqueue, ["writes after it has sent a job", "sends a job"]),
+            ]
             assert [job.state() for job in sent] == ["completed", "dead", "completed"]
         assert names() == "12sends a jobsent"

@@ -4,13 +4,13 @@ from contextlib import contextmanager, suppress
 from itertools import permutations
 
 from django.conf import settings
-from django.db import transaction
+from django.db import connection, transaction
 from django.test import override_settings
+from django.test.utils import CaptureQueriesContext
 from shop import tasks
 
 from cases.base import Committing, InTransaction, refreshed
 from echomq.django import drain, mq
-from echomq.django.outbox import flush
 
 
 def with_options(**options):
@@ -51,15 +51,19 @@ class Committed(Committing):
     def test_outbox_stores_a_task_only_after_the_commit_of_another_database(self):
         with rolled_back("other"):
             tasks.echo.enqueue("dropped")
-        with transaction.atomic("other"):
+        with CaptureQueriesContext(connection) as queries, transaction.atomic("other"):
             result = tasks.echo.enqueue("kept")
-            assert (flush(), sent_ids()) == (0, [])
+            assert (len(queries), sent_ids()) == (0, [])
+        assert queries[0]["sql"].startswith("INSERT INTO echomq_outbox")
         drain()
         assert (refreshed(result).status, tasks.ran) == ("SUCCESSFUL", ["kept"])
 
     def test_row_of_the_outbox_commits_with_the_default_database_alone(self):
         with transaction.atomic(), rolled_back("other"):
             result = tasks.echo.enqueue(1)
+            with connection.cursor() as cursor:
+                cursor.execute("SELECT id FROM echomq_outbox")
+                assert cursor.fetchall() == [(result.id,)]
         assert (sent_ids(), result.enqueued_at is None) == ([result.id], False)
 
     def test_task_without_enqueue_on_commit_waits_for_no_database(self):
