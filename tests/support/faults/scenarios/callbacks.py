@@ -90,5 +90,5 @@ def cancel_running(world):
     job = world.without_faults(lambda app: app.endless.enqueue("x"))
     world.until(world.tags, "the job does not start")
     world.retry(lambda app: app.mq.cancel(job.id))
-    world.expect("x", "clean up x", dead=1)
+    world.expect("x", dead=1)  # and no "clean up x"
     world.check(isinstance(world.without_faults(lambda _: job.get(0)), JobCancelled), "the job is not cancelled")

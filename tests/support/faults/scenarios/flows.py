@@ -116,8 +116,10 @@ def dead_flow_is_retried(world, queue):
     world.expect("failure", "x", "y", "z")
 
 
-@variants(cancel_flow=lambda job: job.cancel(), remove_flow=lambda job: job.remove())
-def flow_dies_with_its_first_job(world, end):
+@variants(cancel_flow="cancel", remove_flow="remove")
+def flow_dies_with_its_first_job(world, verb):
+    """The last job's `on_dead` runs after a removal, and not after a cancel."""
+
     def send(app):
         last = app.say.options(on_dead=app.clean_up).s("z")
         return chain(app.say.after(hours=1).s("x"), app.say_in_b.s("y"), last).enqueue()
@@ -125,6 +127,6 @@ def flow_dies_with_its_first_job(world, end):
     define_callbacks(world)
     world.start_workers()
     *_, first = world.without_faults(send)
-    world.retry(lambda app: end(app.mq.handle(first.id, queue="a")))
-    world.expect("clean up z")
+    world.retry(lambda app: getattr(app.mq.handle(first.id, queue="a"), verb)())
+    world.expect(*["clean up z"] if verb == "remove" else [])
     world.retry(lambda app: app.mq.inspect.jobs(state="dead").remove())
