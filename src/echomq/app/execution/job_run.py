@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
 from types import CoroutineType
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from msgspec import structs
 
@@ -168,7 +168,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
                     function(*args, **kwargs) if middleware is None else middleware.call(function, args, kwargs)
                 )
                 if value is not None and type(value := finished(value)) is CoroutineType:
-                    value = await afinished(value)
+                    value = await afinished(cast("object", value))
                 if self.memo_state is not None or (limit is not None and limit.expired):
                     check_return(context or self.context(active))
             except BaseException as error:

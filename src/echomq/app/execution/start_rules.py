@@ -56,8 +56,11 @@ class StartRules:
     def __init__(self, mq: App, host: Host) -> None:
         self._mq = mq
         self._host = host
-        # With hundreds of jobs, a search takes tens of milliseconds. Their number is in the key, since it can grow.
-        self._nearest = lru_cache(_NAMES_WITH_HINT)(lambda name, _count: nearest(name, mq.names))
+        self._nearest = lru_cache(_NAMES_WITH_HINT)(self._find_nearest)
+
+    def _find_nearest(self, name: str, _count: int) -> str:
+        """With hundreds of jobs, this takes tens of milliseconds. Their count is in the cache's key, as it can grow."""
+        return nearest(name, self._mq.names)
 
     def check_time(self, run: Run, token: CancelToken | None) -> Refusal | None:
         """Refuse a job that has expired or is outside its hours."""

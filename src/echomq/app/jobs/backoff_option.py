@@ -48,7 +48,7 @@ def checked_backoff(given: Policy | Seconds | Sequence[Seconds] | None) -> Polic
 
 
 def _is_list(given: object) -> TypeGuard[Sequence[Seconds]]:
-    return isinstance(given, Sequence) and not callable(given) and type(given) not in (str, bytes)
+    return not callable(given) and type(given) not in (str, bytes) and isinstance(given, Sequence)
 
 
 def _with_timedeltas(policy: Policy) -> Policy:
@@ -70,11 +70,15 @@ def _checking_delays(function: Callable[[int], object]) -> Policy:
             raise _no_unit_error("return {}", "...")
         return cast("timedelta", delay)
 
+    @wraps(function)
+    def policy(failures: int) -> timedelta:
+        return checked(function(failures))
+
     first: object = 0
     with suppress(Exception):
         first = function(1)
     checked(first)
-    return wraps(function)(lambda failures: checked(function(failures)))
+    return policy
 
 
 def _lacks_unit(delay: object) -> bool:

@@ -94,8 +94,7 @@ def _reprocess_expiry(scene: ScenarioQueue) -> None:
 
 @scenario(
     "death_owed",
-    "Unless it was cancelled, a job that dies without sending a callback is recorded for later: in full if it has "
-    "on_dead, otherwise only by name.",
+    "A death without a callback is recorded, unless by a cancel: in full if the job has on_dead, or else only by name.",
 )
 def _death_owed(scene: ScenarioQueue) -> None:
     whole = b'{"v":1,"job":"j","on_dead":"d"}'
