@@ -23,7 +23,8 @@ def finished(value: object) -> Any:
     """
     kind = type(value)  # not isinstance(), which would evaluate a lazy proxy
     if issubclass(cast("type", value) if kind is type else kind, Instruction):
-        raise cast("Instruction", value)
+        instruction = cast("Instruction", value)
+        raise instruction  # the job has returned it
     if kind is GeneratorType:
         return list(_items(cast("Generator[object, None, object]", value)))
     return _aitems(cast("AsyncGenerator[object]", value)) if kind is AsyncGeneratorType else value
