@@ -260,9 +260,10 @@ def main() -> None:
         pages = dashboard_wsgi(
             mq, allow=lambda _: "write", mask=lambda name, value: "****" if name == "card" else value
         )
-        with live_worker(mq, queues=["orders"]), serving_guarded(pages) as address, opened_in_browser(address):
+        with live_worker(mq, queues=["orders"]), serving_guarded(pages) as address:
             print(f"The dashboard is at {address} (Ctrl-C stops it and deletes the shop)", flush=True)
-            _trade(mq)
+            with opened_in_browser(address):
+                _trade(mq)
 
 
 if __name__ == "__main__":
