@@ -1,12 +1,12 @@
-# EchoMQ for Python. Needs only make and Python 3.11 or newer; everything else goes into build/.
+# EchoMQ for Python. Needs only make and Python 3.15 or newer; everything else goes into build/.
 # Another Python than the first that is found: make PYTHON=/path/to/python3 test
 
 .PHONY: help demo dash docs test test-slow test-all test-windows test-arm check pins bench chaos faults native native-check differential storm fuzz dist clean
 # The targets share build/venv.
 .NOTPARALLEL:
 
-# A distribution's Python is faster than a version manager's. If it is missing or too old, another one is used.
-PYTHON ?= /usr/bin/python3
+# If it is missing or too old, another one is used.
+PYTHON ?= python3
 SEQUENCES ?= 10000
 COMMANDS ?= 1000000
 SECONDS ?= 60
@@ -24,7 +24,7 @@ help:
 	@echo "make test    ruff, mypy, import-linter and every test that is not marked slow"
 	@echo "make test ONLY=tests/cli   those tests of one folder or file, without the checks"
 	@echo "make test-slow [ONLY=tests/cli]   the tests that are marked slow"
-	@echo "make test-all   both, then basedpyright, the wheel, the site, and repeats on other servers and the newest Python"
+	@echo "make test-all   both, then basedpyright, the wheel, the site, and repeats on other servers and without root"
 	@echo "make test-windows   a short suite on a Python for Windows; needs Wine and micromamba"
 	@echo "make test-arm   the first job, the demo and the conformance suite on emulated ARM; needs Debian on x86-64"
 	@echo "make check   only the checks: ruff, mypy, basedpyright, import-linter"

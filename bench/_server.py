@@ -111,7 +111,7 @@ class Server:
             try:
                 self.client().execute("PING")
                 return self
-            except (OSError, hiredis.HiredisError):
+            except OSError, hiredis.HiredisError:
                 if time.monotonic() > end:
                     raise
                 time.sleep(0.01)

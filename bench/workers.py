@@ -91,7 +91,7 @@ def progress_us(servers: list[Server]) -> list[float]:
 
     with ExitStack() as stack:
         conns = [stack.enter_context(connect(server.url)) for server in servers]
-        rounds = [list(map(one_us, servers, conns)) for _ in range(21)]
+        rounds = [list(map(one_us, servers, conns, strict=False)) for _ in range(21)]
     return [median(times) for times in zip(*rounds, strict=True)]
 
 

@@ -65,7 +65,7 @@ class Task(Generic[P, R]):
             value = function(*args, **kwargs)
             try:
                 return json.loads(dumps(value))
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 return value  # the job completes, and EchoMQ logs that its result isn't kept
 
         if isinstance(function, FunctionType):
@@ -181,7 +181,7 @@ class TaskDecorator:
     @overload
     def __call__(self, function: Callable[P, R], /, **options: Any) -> Task[P, R]: ...
     @overload
-    def __call__(self, /, **options: Any) -> "TaskDecorator": ...
+    def __call__(self, /, **options: Any) -> TaskDecorator: ...
     def __call__(self, function: Any = None, /, **options: Any) -> Any:
         return partial(self, **options) if function is None else Task(self.mq, function, **options)
 

@@ -31,7 +31,7 @@ def working(mq: EchoMQ) -> Working:
     """`async with working(...) as worker`: a worker of the app that serves inside the block."""
 
     @asynccontextmanager
-    async def work(**options: Any) -> AsyncGenerator[Worker, None]:
+    async def work(**options: Any) -> AsyncGenerator[Worker]:
         worker = Worker(mq, **{"grace": timedelta(seconds=1)} | options)
         serving = asyncio.ensure_future(worker.serve())
         try:

@@ -114,7 +114,7 @@ def test_trace_context_propagates_from_the_request_into_the_job(
     sent, ran, (query, tenant, worker) = seen.one("enqueue", "work"), seen.one("process", "work"), inside
     assert (sent.name, sent.kind) == (f"enqueue {queue}", SpanKind.PRODUCER)
     assert (ran.name, ran.kind) == (f"process {queue}", SpanKind.CONSUMER)
-    assert all(map(is_child, (sent, ran, query), (request, sent, ran)))
+    assert all(map(is_child, (sent, ran, query), (request, sent, ran), strict=False))
     assert [link.context.span_id for link in ran.links] == [sent.context.span_id]
     assert (tenant, ran.status.status_code) == ("acme", StatusCode.UNSET)
     both = {"messaging.system": "echomq", "messaging.destination.name": queue, "messaging.echomq.job": "work"}

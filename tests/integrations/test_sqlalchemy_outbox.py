@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import sqlite3
-import sys
 from collections.abc import AsyncGenerator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing, contextmanager
@@ -563,7 +562,7 @@ def test_table_further_down_the_search_path_of_workers_is_accepted(mq: EchoMQ, p
 
 def test_autocommit_session_is_refused_however_it_is_configured(shop: Shop, url: str, engines) -> None:
     in_driver = [{"isolation_level": None}] if "sqlite" in url else []
-    in_driver += [{"autocommit": True}] if "sqlite" not in url or sys.version_info >= (3, 12) else []
+    in_driver += [{"autocommit": True}]
     for engine in (
         engines(url, isolation_level="AUTOCOMMIT"),
         shop.engine.execution_options(isolation_level="AUTOCOMMIT"),

@@ -154,14 +154,14 @@ class Box(BaseModel, Generic[T]):
 
 class Tree(BaseModel):
     node_id: int = Field(serialization_alias="id")
-    children: list["Tree"] = []
+    children: list[Tree] = []
 
 
 class Counter(BaseModel):
     start: int = 0
     _count: int = PrivateAttr(0)
 
-    def counted(self) -> "Counter":
+    def counted(self) -> Counter:
         self._count += 1
         return self
 
@@ -376,7 +376,7 @@ class ExactlyOne(BaseModel):
     cursor: str | None = None
 
     @model_validator(mode="after")
-    def check(self) -> "ExactlyOne":
+    def check(self) -> ExactlyOne:
         assert len(self.model_fields_set) == 1
         return self
 

@@ -30,21 +30,21 @@ async def ait() -> AsyncIterator[Db]:
     yield Db()
 
 
-def gen() -> Generator[Db, None, None]:
+def gen() -> Generator[Db]:
     yield Db()
 
 
-async def agen() -> AsyncGenerator[Db, None]:
+async def agen() -> AsyncGenerator[Db]:
     yield Db()
 
 
 @contextmanager
-def cm() -> Generator[Db, None, None]:
+def cm() -> Generator[Db]:
     yield Db()
 
 
 @asynccontextmanager
-async def acm() -> AsyncGenerator[Db, None]:
+async def acm() -> AsyncGenerator[Db]:
     yield Db()
 
 

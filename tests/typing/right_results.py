@@ -69,7 +69,7 @@ def failures(job: Job[int]) -> None:
         assert_type(error.traceback, str)
     except ResultTimeoutError as error:
         assert_type(error.state, State)
-    except (NoResultError, ResultError):
+    except NoResultError, ResultError:
         pass
 
 

@@ -16,7 +16,7 @@ async def answer(question: str) -> AsyncIterator[str]:
 
 
 @mq.job(process=True)
-def count(end: int) -> Generator[int, None, None]:
+def count(end: int) -> Generator[int]:
     yield from range(end)
 
 
@@ -36,5 +36,5 @@ async def uses(job_id: str) -> None:
         assert_type(number, int)
     assert_type(elsewhere.enqueue("Why?").stream(), JobStream[bytes])
     assert_type(mq.handle(job_id).stream(), JobStream[object])
-    assert_type(job.stream().sse(None), AsyncGenerator[bytes, None])
-    assert_type(job.stream().sse_blocking("1-2"), Generator[bytes, None, None])
+    assert_type(job.stream().sse(None), AsyncGenerator[bytes])
+    assert_type(job.stream().sse_blocking("1-2"), Generator[bytes])

@@ -206,7 +206,7 @@ def rss_bytes() -> int:
             return int(os.read(statm, 256).split()[1]) * os.sysconf("SC_PAGE_SIZE")
         finally:
             os.close(statm)
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         with suppress(Exception):  # psutil is installed only on macOS
             import psutil
 

@@ -96,7 +96,7 @@ def at_fork(**_: Callable[[], object]) -> None:
 
 
 @contextmanager
-def _borrowed(fd: int) -> Generator[socket.socket, None, None]:
+def _borrowed(fd: int) -> Generator[socket.socket]:
     sock = socket.socket(fileno=fd)
     try:
         yield sock

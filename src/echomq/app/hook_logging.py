@@ -56,7 +56,7 @@ worker_logs: Final[list[WorkerLog]] = []
 
 
 @contextmanager
-def open_to_hooks() -> Generator[None, None, None]:
+def open_to_hooks() -> Generator[None]:
     """Let the code in this block replace the worker's default log handler."""
     root, echomq_logger = logging.root, logging.getLogger("echomq")
     default = next((worker_log for worker_log in worker_logs if worker_log.handler in root.handlers), None)

@@ -37,7 +37,7 @@ _choice: Final = ContextVar[Choice | None]("choice", default=None)
 
 
 @contextmanager
-def choosing(choice: Choice | None) -> Generator[None, None, None]:
+def choosing(choice: Choice | None) -> Generator[None]:
     token = _choice.set(choice)
     try:
         yield

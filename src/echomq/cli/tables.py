@@ -18,7 +18,7 @@ def aligned(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]
     """Return the table as aligned lines: the headings, then one line per row."""
     widths = _widths(headings, rows)
     names = [heading.lstrip(RIGHT).upper() for heading in headings]
-    return [_GAP.join(map(_padded, row, widths, headings)).rstrip() for row in (names, *rows)]
+    return [_GAP.join(map(_padded, row, widths, headings, strict=False)).rstrip() for row in (names, *rows)]
 
 
 def fitted(headings: Sequence[str], rows: Sequence[Sequence[str]], width: int, spare: Collection[str]) -> list[str]:

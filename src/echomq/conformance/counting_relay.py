@@ -117,7 +117,7 @@ def _read_now(sock: socket.socket) -> bytes | None:
     sock.setblocking(False)
     try:
         return sock.recv(_CHUNK)
-    except (BlockingIOError, ssl.SSLWantReadError):
+    except BlockingIOError, ssl.SSLWantReadError:
         return None
     finally:
         sock.setblocking(True)

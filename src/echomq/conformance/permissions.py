@@ -15,7 +15,7 @@ def is_denied(error: ServerError) -> bool:
 
 
 @contextmanager
-def skip_if_denied() -> Generator[None, None, None]:
+def skip_if_denied() -> Generator[None]:
     """Turn an ACL error into `NotSupportedError`, so that no scenario mistakes it for an expected refusal."""
     try:
         yield

@@ -206,7 +206,7 @@ class ScenarioQueue(QueueReader):
             self.expect(f"the error from {verb}", outcome.reply, wanted)
 
     @contextmanager
-    def expect_unchanged(self, what: str) -> Generator[None, None, None]:
+    def expect_unchanged(self, what: str) -> Generator[None]:
         """Check that the block changes no key of the queue."""
         before = self.dump()
         yield

@@ -36,7 +36,7 @@ class ScenarioResult:
     seconds: float
 
 
-def run(bench: ServerUnderTest, scenarios: Iterable[Scenario]) -> Generator[ScenarioResult, None, None]:
+def run(bench: ServerUnderTest, scenarios: Iterable[Scenario]) -> Generator[ScenarioResult]:
     """Run the scenarios and yield each result. The run's keys are deleted at the end, whatever happens.
 
     A scenario fails if it takes longer than `SCENARIO_S` or if its keys cannot be deleted. If the final cleanup fails,

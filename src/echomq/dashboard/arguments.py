@@ -51,7 +51,7 @@ def as_text(written: str) -> str:
     """Concatenate the items of a list formatted by `result` or `yielded`. Return "" unless all of them are strings."""
     try:
         return "".join(msgspec.json.decode(written, type=list[str]))
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return ""
 
 

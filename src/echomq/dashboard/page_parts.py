@@ -143,7 +143,7 @@ def table(caption: str, columns: Mapping[str, str], rows: Mapping[T, Sequence[ob
         for name, kind in columns.items()
     )
     lines = (
-        html('<tr id="r{}">{}</tr>\n', digest(caption, key), join(map(cell, columns.values(), cells)))
+        html('<tr id="r{}">{}</tr>\n', digest(caption, key), join(map(cell, columns.values(), cells, strict=False)))
         for key, cells in rows.items()
     )
     return html(

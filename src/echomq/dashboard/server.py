@@ -103,7 +103,7 @@ class _Server(ThreadingMixIn, WSGIServer):
 
 
 @contextmanager
-def serving(application: WSGIApplication, host: str = "127.0.0.1", port: int = 0) -> Generator[str, None, None]:
+def serving(application: WSGIApplication, host: str = "127.0.0.1", port: int = 0) -> Generator[str]:
     """Serve in the background and yield the URL. Port 0 picks a free one."""
     try:
         server = _Server(host, port)
@@ -123,7 +123,7 @@ def serving(application: WSGIApplication, host: str = "127.0.0.1", port: int = 0
 @contextmanager
 def serving_guarded(
     pages: WSGIApplication, host: str = "127.0.0.1", port: int = 0, password: bytes | None = None
-) -> Generator[str, None, None]:
+) -> Generator[str]:
     """Like `serving`, but require the password. Without one, serve only a new, secret address."""
     secret = secrets.token_hex(16)
     with serving(
@@ -133,7 +133,7 @@ def serving_guarded(
 
 
 @contextmanager
-def opened_in_browser(address: str) -> Generator[None, None, None]:
+def opened_in_browser(address: str) -> Generator[None]:
     """Open an address through a private file that redirects to it, since every user can read a browser's arguments."""
     with TemporaryDirectory(prefix="echomq-dash-", ignore_cleanup_errors=True) as folder:
         page = Path(folder, "dashboard.html")

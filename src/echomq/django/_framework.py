@@ -98,6 +98,6 @@ def has_receivers(name: str) -> bool:
                 for (receiver_id, _), *_ in getattr(module, name).receivers:
                     if receiver_id != id(getattr(module, f"log_{name}")) or module.logger.isEnabledFor(logging.INFO):
                         return True
-            except (AttributeError, TypeError, ValueError):
+            except AttributeError, TypeError, ValueError:
                 return True
     return False

@@ -104,7 +104,7 @@ def loaded_mask(alias: str | None, given: object) -> Callable[[str, Any], object
 def _takes_two(function: Callable[..., object]) -> bool:
     try:
         inspect.signature(function).bind("name", "value")
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return True
 

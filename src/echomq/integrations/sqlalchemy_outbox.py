@@ -80,7 +80,7 @@ _AUTOCOMMIT: Final = (
 )
 _SAVEPOINT: Final = (
     "SQLite committed a job or a once() key when its savepoint was released, because the driver sent no BEGIN: set "
-    'connect_args={"autocommit": False}, or before Python 3.12 send BEGIN in the engine\'s "begin" event'
+    'connect_args={"autocommit": False}'
 )
 _OTHER_DATABASE: Final = (
     "the session uses another database than the outbox's engine, so workers would not find the job: create an Outbox "

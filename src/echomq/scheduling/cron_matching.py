@@ -95,7 +95,7 @@ def field_values(index: int, field: str) -> frozenset[object]:
     alone[index] = ",".join(terms - quartz_terms)
     try:
         read = CronSim(" ".join(alone), _ANY_TIME)
-    except (CronSimError, ValueError, AssertionError):
+    except CronSimError, ValueError, AssertionError:
         return frozenset()
     return frozenset(
         (*quartz_terms, *(read.seconds, read.minutes, read.hours, read.days, read.months, read.weekdays)[index])

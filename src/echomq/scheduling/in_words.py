@@ -70,7 +70,7 @@ def _cron_words(line: str) -> str:
         days, fields[DAY_OF_MONTH] = _listed(map(_day_words, values)), "L"
     try:
         words = CronSim(" ".join(fields), datetime.now(UTC)).explain().replace("the last day", days)
-    except (ValueError, LookupError, AssertionError):  # cronsim runs some lines that it cannot explain
+    except ValueError, LookupError, AssertionError:  # cronsim runs some lines that it cannot explain
         return f"at {line}"
     words = re.sub(r"\b([0-9]+)th\b", lambda match: _nth(int(match[1])), words)  # cronsim writes "31th"
     return words[0].lower() + words[1:].replace("second second", "other second")

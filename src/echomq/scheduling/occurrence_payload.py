@@ -25,7 +25,7 @@ def payload_for_slot(
     try:
         if _decode(template).v != 1:
             return None
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return None
     # A backfilled run is due when it is sent, not at its scheduled time.
     due = ',"at_ms":null,"delay_ms":0' if backfilled else ""

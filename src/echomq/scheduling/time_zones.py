@@ -185,6 +185,6 @@ def _is_typo(asked: str, key: str) -> bool:
         key = key.rsplit("/", 1)[1]
     if len(asked.rsplit("/", 1)[-1]) < 4:
         return False
-    same = len(list(takewhile(bool, map(eq, asked, key))))
+    same = len(list(takewhile(bool, map(eq, asked, key, strict=False))))
     left, right = asked[same:], key[same:]
     return left[1:] in (right, right[1:]) or left == right[1:] or left == right[1::-1] + right[2:]

@@ -5,7 +5,6 @@ An executor won't do: the app may keep all of its threads busy, and Python waits
 
 from __future__ import annotations
 
-import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -24,8 +23,8 @@ def start_thread(work: Callable[[], None], name: str, *, uses_connector: bool = 
     tied that connector to the caller's thread.
     """
     must_stay = uses_connector and connections_need_their_thread()
-    if not must_stay and not sys.is_finalizing():  # Python 3.11 would hang in `start`
-        with suppress(RuntimeError):
+    if not must_stay:
+        with suppress(RuntimeError):  # the interpreter is shutting down
             thread = threading.Thread(target=work, name=name, daemon=True)
             thread.start()
             return thread

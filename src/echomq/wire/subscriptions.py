@@ -174,7 +174,7 @@ class AsyncSubscription:
     def __aiter__(self) -> AsyncIterator[Message]:
         return self._messages()
 
-    async def _messages(self) -> AsyncGenerator[Message, None]:
+    async def _messages(self) -> AsyncGenerator[Message]:
         alone = not self._inbox.attached
         if alone:
             await self._attach(self._inbox)

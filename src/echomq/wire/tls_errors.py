@@ -29,10 +29,7 @@ def not_trusted(target: Target, error: ssl.SSLCertVerificationError) -> ServerRe
     """Build the error for a rejected certificate, and suggest the URL option that would fix it."""
     advice = ""
     if error.verify_code in _ONLY_IF_STRICT:
-        advice = (
-            "; Python 3.13 and newer check certificates strictly: renew the certificate, or add ssl_strict=false to "
-            "the URL"
-        )
+        advice = "; Python checks certificates strictly: renew the certificate, or add ssl_strict=false to the URL"
     elif error.verify_code in _UNKNOWN_AUTHORITY:
         advice = (
             "; specify its certificate authority with ssl_ca_certs, ssl_ca_path (after `openssl rehash`) or "

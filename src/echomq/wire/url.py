@@ -108,7 +108,7 @@ class TLS:
     password: str | None = field(default=None, repr=False)
     """The password that decrypts the client's key."""
     strict: bool | None = None
-    """Whether certificates must follow RFC 5280 strictly. None uses Python's default, which is strict from 3.13."""
+    """Whether certificates must follow RFC 5280 strictly. None uses Python's default, which is strict."""
 
     def context(self) -> ssl.SSLContext:
         """Build the SSL context. Raises `SettingError` if a file cannot be used."""

@@ -35,7 +35,7 @@ def hello_of(mq: EchoMQ) -> Any:
 
 
 @asynccontextmanager
-async def connected(url: str, patience: float = 600) -> AsyncGenerator[Any, None]:
+async def connected(url: str, patience: float = 600) -> AsyncGenerator[Any]:
     async with EchoMQ(url, patience=patience) as mq:
         mq.connection()
         await mq.aconnection()

@@ -28,7 +28,7 @@ def slot(client: RawClient, queue: str) -> int:
 
 
 @asynccontextmanager
-async def sent(server: Server, queue: str) -> AsyncGenerator[tuple[EchoMQ, Job[int]], None]:
+async def sent(server: Server, queue: str) -> AsyncGenerator[tuple[EchoMQ, Job[int]]]:
     """A job on a node that serves every slot."""
     with server.client() as client:
         client.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import signal
-import sys
 from contextlib import suppress
 from functools import partial
 
@@ -116,8 +115,7 @@ async def test_no_job_of_a_backlog_starts_after_the_loss_and_the_same_worker_can
     service.is_closed.clear()
     await worker.serve()
     assert sorted(number for number, _ in runs) == list(range(500))
-    # Python 3.11 has no eager tasks, so a job that got one of the two slots before the loss may begin just after it.
-    assert sum(was_closed for _, was_closed in runs) <= (2 if sys.version_info < (3, 12) else 0)
+    assert not any(was_closed for _, was_closed in runs)
 
 
 async def test_jobs_that_wait_for_their_batch_are_handed_back(mq, queue, service):

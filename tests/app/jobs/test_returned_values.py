@@ -109,7 +109,7 @@ def test_value_that_is_only_iterable_or_a_class_is_not_run(mq: EchoMQ, host):
         assert ([job.state() for job in sent], list(rows)) == ([State.COMPLETED] * 2, [1, 2])
 
 
-@pytest.mark.parametrize("annotation", [Iterator[date], Iterable[date], Generator[date, None, None]])
+@pytest.mark.parametrize("annotation", [Iterator[date], Iterable[date], Generator[date]])
 def test_items_of_a_returned_generator_are_restored_by_the_annotation(mq: EchoMQ, annotation):
     def days():
         return (date(2030, 1, day) for day in (1, 2))

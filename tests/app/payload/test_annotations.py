@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 
 import pytest
@@ -10,8 +9,7 @@ import pytest
 from support.servers import Server
 from support.subprocesses import python
 
-# From Python 3.14 on, such a name needs no quotes.
-UNKNOWN = "Connection" if sys.version_info >= (3, 14) else "'Connection'"
+UNKNOWN = "Connection"
 
 PROGRAM = f"""
 from dataclasses import dataclass

@@ -426,7 +426,7 @@ def failures_in_step(cells: dict[str, Steps], stage: Any) -> Iterator[str]:
                 waits[name] = next(cells[name])
             except StopIteration:
                 del waits[name]
-            except (Exception, pytest.fail.Exception):  # noqa: BLE001
+            except Exception, pytest.fail.Exception:  # noqa: BLE001
                 del waits[name]
                 yield f"In the way {name!r}: {traceback.format_exc()}"
         if not waits:

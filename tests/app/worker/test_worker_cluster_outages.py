@@ -47,7 +47,7 @@ class Scene:
         self.hold, self.tick = hold, tick
 
     @asynccontextmanager
-    async def serving(self, **options: Any) -> AsyncGenerator[Worker, None]:
+    async def serving(self, **options: Any) -> AsyncGenerator[Worker]:
         worker = Worker(self.mq, queues=[*self.far_queues, self.near], concurrency=SLOTS, **{"grace": 0} | options)
         task = asyncio.ensure_future(worker.serve())
         try:

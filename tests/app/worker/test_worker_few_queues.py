@@ -27,7 +27,7 @@ def no_beats_and_no_polls(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @asynccontextmanager
-async def served(url: str, sender_url: str = "") -> AsyncGenerator[None, None]:
+async def served(url: str, sender_url: str = "") -> AsyncGenerator[None]:
     """Enter the block once a worker has been woken for each queue, and has had more jobs than slots."""
     mq, sender = (EchoMQ(each, default_queue="q0", queues=QUEUES) for each in (url, sender_url or url))
     ran: list[None] = []

@@ -62,7 +62,7 @@ class Shop:
         await until(lambda: len(self.ran) == total)
 
     @asynccontextmanager
-    async def serving(self) -> AsyncGenerator[Shop, None]:
+    async def serving(self) -> AsyncGenerator[Shop]:
         task = asyncio.ensure_future(self.worker.serve())
         try:
             await self.idle()

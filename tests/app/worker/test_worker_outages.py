@@ -22,7 +22,7 @@ StartServer = Callable[..., Server]
 
 
 @asynccontextmanager
-async def serving(mq: EchoMQ) -> AsyncGenerator[None, None]:
+async def serving(mq: EchoMQ) -> AsyncGenerator[None]:
     worker = Worker(mq)
     task = asyncio.ensure_future(worker.serve())
     try:

@@ -52,7 +52,7 @@ class Studio:
         assert +self.running == running
 
     @asynccontextmanager
-    async def serving(self) -> AsyncGenerator[Studio, None]:
+    async def serving(self) -> AsyncGenerator[Studio]:
         task = asyncio.ensure_future(self.worker.serve())
         try:
             yield self

@@ -111,7 +111,7 @@ def test_admit_many_with_dedup_keys_is_equivalent_to_single_admit_calls(scene: S
         if together:
             packed = [admission.with_key(packed_options(**one), key) for one, key in zip(given, keys, strict=True)]
             verdicts = scene.run(admission.admit_many(scene.queue, ids, [b"p"] * len(ids), packed))
-            answers = list(map(admission.accepted, verdicts, ids))
+            answers = list(map(admission.accepted, verdicts, ids, strict=False))
         else:
             sends = zip(ids, given, keys, strict=True)
             answers = [

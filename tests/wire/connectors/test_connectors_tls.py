@@ -6,7 +6,6 @@ import asyncio
 import shutil
 import socket
 import ssl
-import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -170,10 +169,7 @@ def test_ssl_strict_false_relaxes_x509_checks_but_still_verifies(secured: Secure
     without_key_usage = ("req", "-x509", "-key", "ca.key", "-subj", "/CN=test authority", "-out", "homemade.pem")
     Authority(secured.folder).openssl(*without_key_usage)
     url = secured.url(ssl_ca_certs="homemade.pem")
-    if sys.version_info >= (3, 13):
-        fails(url, "add ssl_strict=false", timeout=30)
-    else:
-        works(url)
+    fails(url, "add ssl_strict=false", timeout=30)
     fails(f"{url}&ssl_strict=true", "add ssl_strict=false", timeout=30)
     works(f"{url}&ssl_strict=false")
     fails(secured.url(ssl_ca_certs="", ssl_strict="false"), "is not trusted", timeout=30)

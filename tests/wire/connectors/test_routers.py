@@ -33,7 +33,7 @@ ADMITTED = Admission.ADMITTED
 
 
 @asynccontextmanager
-async def both(url: str, **options: Any) -> AsyncGenerator[Sequence[Run], None]:
+async def both(url: str, **options: Any) -> AsyncGenerator[Sequence[Run]]:
     """For each kind of connector, a function that starts `run_many` with its arguments."""
     with connect(url, **PATIENT | options) as blocking:
         async with aconnect(url, **PATIENT | options) as awaited:

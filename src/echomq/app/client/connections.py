@@ -85,7 +85,7 @@ class _LoopConnector:
             await self._opening
         await self._generator.aclose()
 
-    async def _keep_open(self, connector: AsyncConnector) -> AsyncGenerator[AsyncConnector, None]:
+    async def _keep_open(self, connector: AsyncConnector) -> AsyncGenerator[AsyncConnector]:
         try:
             await connector.open()
             yield connector

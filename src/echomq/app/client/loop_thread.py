@@ -51,7 +51,7 @@ class _Loop:
         except Exception as error:
             if not self._ready.done():
                 self._ready.set_exception(error)
-            # Python 3.12 starts a thread to shut down the loop's executor, which fails at interpreter exit.
+            # asyncio starts a thread to shut down the loop's executor, which fails at interpreter exit.
             elif threading.main_thread().is_alive():
                 raise
 

@@ -78,7 +78,7 @@ def _problem_of_primary(address: str, home: str) -> Plan[ServerProblem | None]:
             info |= yield Call("survey writes", (), (section,), parse_info, command="INFO", home=home)
     except ServerError:  # the server may hide `INFO`
         return None
-    except (ConnectError, DisconnectedError):
+    except ConnectError, DisconnectedError:
         if not address:
             raise
         return ServerProblem(f"{server} is unreachable", "the numbers of all queues may be out of date")

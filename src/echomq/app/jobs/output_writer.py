@@ -134,7 +134,7 @@ class OutputWriter:
         self._reply = None
         try:
             self._written = reply.result()
-        except (StaleTokenError, asyncio.CancelledError):  # the lease is lost, or the loop is shutting down
+        except StaleTokenError, asyncio.CancelledError:  # the lease is lost, or the loop is shutting down
             self._stop()
         except EchoMQError as error:
             if is_last:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-import sys
+from annotationlib import Format, get_annotations
 from collections.abc import Callable, Collection, Iterable, Sequence
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Union, cast, get_args, get_origin, get_type_hints
@@ -15,13 +15,8 @@ from echomq.app.payload.arrays import names_array
 def annotation_of(function: Callable[..., object], name: str, *, default: object) -> Any:
     """Return the type of a parameter or of "return", or `default` if it has none. Evaluation errors propagate."""
     inner = inspect.unwrap(function)
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format, get_annotations
-
-        # Reading `__annotations__` would evaluate every annotation, including names imported only for type checkers.
-        raw = dict(get_annotations(inner, format=Format.FORWARDREF))
-    else:
-        raw = dict(getattr(inner, "__annotations__", {}))
+    # Reading `__annotations__` would evaluate every annotation, including names imported only for type checkers.
+    raw = get_annotations(inner, format=Format.FORWARDREF)
     if name not in raw:
         return default
     alone = SimpleNamespace(__annotations__={name: raw[name]})

@@ -53,7 +53,7 @@ def read_array(annotation: Any, value: object) -> object:
             # Infer the dtype to check that these are numbers: given a dtype, numpy would also convert text and None.
             inferred = numpy.array(value)
             array = inferred if dtype is None else numpy.array(value, dtype)
-    except (ValueError, TypeError, ArithmeticError):
+    except ValueError, TypeError, ArithmeticError:
         raise refusal from None
     may_round = dtype is not None and dtype.kind == "f"
     if not (_is_numeric(inferred.dtype) and (may_round or array.tolist() == value)):
@@ -75,7 +75,7 @@ def rounded_like(array: Any, value: object) -> Any:
     """If `array` holds floats, round `value` to the same precision so that the two can be compared."""
     try:
         return sys.modules["numpy"].array(value, array.dtype) if array.dtype.kind == "f" else value
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return value
 
 
@@ -105,6 +105,6 @@ def _unaliased(annotation: Any) -> Any:
         return _unaliased(parts[0])
     try:
         target = annotation.__value__
-    except (AttributeError, NameError):  # not an alias, or it uses a name imported only for type checkers
+    except AttributeError, NameError:  # not an alias, or it uses a name imported only for type checkers
         return annotation
     return _unaliased(target[parts] if parts and len(parts) == len(getattr(target, "__parameters__", ())) else target)

@@ -46,7 +46,7 @@ class _Form(msgspec.Struct, frozen=True):
         value = without_root(value)
         kind: Any = value.__class__
         if plain.__class__ is list and issubclass(kind, list | tuple | deque | Set) and len(value) == len(plain):
-            return list(map(self.rewritten, value, plain))
+            return list(map(self.rewritten, value, plain, strict=False))
         if plain.__class__ is not dict:
             return plain
         is_mapping = issubclass(kind, Mapping) and len(value) == len(plain)

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 @asynccontextmanager
 async def in_background(
     work: Callable[[], Coroutine[object, None, None]], *, wait_s: float | None = 0.5
-) -> AsyncGenerator[None, None]:
+) -> AsyncGenerator[None]:
     """Run `work()` as a task. On leaving the block, cancel the task and wait up to `wait_s` for it to finish."""
     task = asyncio.create_task(work())
     try:

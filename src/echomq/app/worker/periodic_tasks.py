@@ -34,7 +34,7 @@ async def running(functions: Sequence[Callable[[], Any]], *, burst: bool) -> Asy
                 await asyncio.wait_for(stopping.wait(), INTERVAL_S)
 
     called = [asyncio.Event() for _ in functions]
-    tasks = [asyncio.ensure_future(coroutine) for coroutine in map(repeat, functions, called)]
+    tasks = [asyncio.ensure_future(coroutine) for coroutine in map(repeat, functions, called, strict=False)]
     try:
         with suppress(TimeoutError):
             async with asyncio.timeout(None if burst else INTERVAL_S):

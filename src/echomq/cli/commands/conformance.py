@@ -103,7 +103,7 @@ def conformance(
 
 
 @contextmanager
-def _unwind_on_sigterm() -> Generator[None, None, None]:
+def _unwind_on_sigterm() -> Generator[None]:
     """Make SIGTERM unwind the stack like Ctrl-C, so that the scenarios delete their keys."""
     before = signal.signal(signal.SIGTERM, _exit)
     try:

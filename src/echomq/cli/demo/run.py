@@ -186,7 +186,7 @@ def _unfinished(counts: Counts) -> int:
 
 
 @contextmanager
-def _worker_process(queue: str, home: Path, scratch: Path) -> Generator[subprocess.Popen[bytes], None, None]:
+def _worker_process(queue: str, home: Path, scratch: Path) -> Generator[subprocess.Popen[bytes]]:
     """Run the demo's worker in a subprocess."""
     with (scratch / LOG).open("ab") as log:
         process = subprocess.Popen(

@@ -81,7 +81,7 @@ class _Lines:
 
 
 @contextmanager
-def view_for(*, machine: bool) -> Generator[View, None, None]:
+def view_for(*, machine: bool) -> Generator[View]:
     """Yield the progress display that suits stdout, or a silent one if `machine` (JSON output) is set."""
     if machine:
         yield silent

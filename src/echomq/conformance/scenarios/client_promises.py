@@ -73,7 +73,7 @@ async def _await_with_timeout(description: str, work: Awaitable[None]) -> None:
 @asynccontextmanager
 async def _consuming(
     scene: ScenarioQueue, handler: Callable[[Claimed], Outcome | None], **options: Any
-) -> AsyncGenerator[Consumer, None]:
+) -> AsyncGenerator[Consumer]:
     async def handle(job: Claimed) -> Outcome | None:
         return handler(job)
 

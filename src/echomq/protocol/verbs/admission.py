@@ -233,7 +233,7 @@ def sharer_in(reply: Reply) -> str | None:
     try:
         return msgspec.json.decode(as_bytes(reply[1]), type=str)
     # The existing job's payload looked like an app's envelope, but its function name is not valid JSON.
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 

@@ -617,7 +617,7 @@ def finish_interrupted(queue: str) -> Plan[None]:
         try:
             if backup.parts:
                 yield from _add_below(_unpacked(backup.parts))
-        except (StateError, msgspec.DecodeError):
+        except StateError, msgspec.DecodeError:
             yield flow_backups.drop(queue, backup.digest)
             raise
         yield flow_backups.drop(queue, backup.digest)

@@ -23,5 +23,5 @@ def is_ordered(job: Claimed) -> bool:
     """Whether the job has a lane, and an envelope with `lane_ordered`."""
     try:
         return bool(job.group and b'"lane_ordered"' in job.payload and _decode(job.payload).lane_ordered)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return False

@@ -52,7 +52,7 @@ def read(data: bytes) -> Event | None:
     """Parse a message. Return None unless it is a JSON object of strings with `event` and `job`."""
     try:
         found: object = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if not isinstance(found, dict):
         return None

@@ -199,7 +199,7 @@ def _head(reply: Reply) -> int | None:
         return None
     try:
         score = float(cast("Any", items[1]))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise unexpected(reply, "a score") from None
     if math.isfinite(score):
         return int(score)

@@ -105,7 +105,7 @@ class Reconnector:
         self._channels = ChannelMap()
         self._unawaited: WeakSet[asyncio.Future[Reply]] = WeakSet()
         """The subscription commands of cancelled callers. They are still sent, but closing doesn't wait for them."""
-        self._guard: AsyncGenerator[None, None] | None = None
+        self._guard: AsyncGenerator[None] | None = None
         self.connection: AsyncConnection | None = None
         self.closed = False
 
@@ -483,7 +483,7 @@ class Reconnector:
         """Return whether preparing the source only asks Sentinels or a cluster's nodes, and so starts no server."""
         return self._is_cluster or isinstance(self._source, FixedSource)
 
-    async def _until_loop_ends(self) -> AsyncGenerator[None, None]:
+    async def _until_loop_ends(self) -> AsyncGenerator[None]:
         try:
             yield
         finally:

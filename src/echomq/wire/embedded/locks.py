@@ -125,7 +125,7 @@ def tracked_pipe() -> tuple[int, int]:
 
 
 @contextmanager
-def passing_on(*fds: int) -> Generator[None, None, None]:
+def passing_on(*fds: int) -> Generator[None]:
     """Keep `fds` open in a child process that is started within this block.
 
     This module's fork hook would otherwise close them under gevent, whose `Popen` runs fork hooks, unlike Python's.
@@ -142,7 +142,7 @@ def is_held(folder: Folder, path: Path, *, shared: bool) -> bool:
     """Return whether taking the lock, `shared` or exclusive, would block."""
     try:
         fd = open_above_stdio(str(path), os.O_RDWR)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     except OSError as error:
         raise unusable(folder.home, error) from None

@@ -35,7 +35,7 @@ def ask(path: str, *words: str, timeout_s: float = _ANSWER_S) -> Answer:
 def ping(path: str) -> ServerAnswer:
     try:
         answer = ask(path, "PING")
-    except (TimeoutError, BlockingIOError):  # `BlockingIOError` means that the server's accept queue is full
+    except TimeoutError, BlockingIOError:  # `BlockingIOError` means that the server's accept queue is full
         return ServerAnswer.SILENT
     except OSError as error:
         if error.errno in (errno.EMFILE, errno.ENFILE):

@@ -494,7 +494,7 @@ class ServerSupervisor:
         try:
             unwritten = _unwritten_bytes(self._socket)
             free = _free_bytes(os.path.join(self._path(DATA), "appendonlydir"))
-        except (OSError, ValueError):  # the server doesn't answer, or the user has deleted its data
+        except OSError, ValueError:  # the server doesn't answer, or the user has deleted its data
             return False
         is_waiting = unwritten > 0 and free < unwritten + _SPARE_BYTES
         if is_waiting and not self._has_logged_full_disk:

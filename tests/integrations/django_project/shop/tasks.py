@@ -22,7 +22,7 @@ ran = []
 
 
 @task
-def echo(tag: int, more: "Undefined" = None):  # noqa: F821
+def echo(tag: int, more: Undefined = None):  # noqa: F821
     ran.append(tag)
     return tag, more
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import sys
 from collections.abc import Callable
@@ -50,14 +49,6 @@ def checked(usage: str) -> Callable[[F], F]:
                 self._memo().expect_await(returned, args[0] if args else next(iter(kwargs.values())))
             return returned
 
-        return cast("F", _marked_as_async(call) if is_async else call)
+        return cast("F", inspect.markcoroutinefunction(call) if is_async else call)
 
     return decorate
-
-
-def _marked_as_async(function: F) -> F:
-    """Mark `function` as a coroutine function, because mocks with a spec and `async_to_sync` check for that."""
-    if sys.version_info >= (3, 12):
-        return inspect.markcoroutinefunction(function)
-    vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
-    return function

@@ -61,7 +61,7 @@ def _is_unconditional(file: str, lines: list[int]) -> bool:
         return False
     try:
         branches = [node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.If | ast.Match)]
-    except (SyntaxError, ValueError):  # the file has changed since it was loaded
+    except SyntaxError, ValueError:  # the file has changed since it was loaded
         return False
     return not any(node.lineno <= line <= (node.end_lineno or line) for node in branches for line in lines)
 

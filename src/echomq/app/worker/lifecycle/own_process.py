@@ -75,7 +75,7 @@ def is_main_program() -> bool:
 
 
 @contextmanager
-def keeping_signal_handlers() -> Generator[None, None, None]:
+def keeping_signal_handlers() -> Generator[None]:
     """Restore the program's own stop signal handlers when the block ends."""
     before = {number: signal.getsignal(number) for number in system.STOP_SIGNALS}
     try:
@@ -314,7 +314,7 @@ def _write_or_drop(write: Callable[[bytes], int | None], data: bytes) -> int | N
 
 def _warn_from_a_write(message: str) -> None:
     """Log a warning from another thread, because this thread holds the lock of stdout, which a log handler may need."""
-    if sys.is_finalizing():  # logging has shut down, and on Python 3.11, starting a thread would hang
+    if sys.is_finalizing():  # logging has shut down, and no thread can start
         with suppress(OSError):
             os.write(2, f"echomq: {message}\n".encode())
     else:

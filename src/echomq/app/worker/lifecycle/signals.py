@@ -214,7 +214,7 @@ def _on_stray_alarm(*_: object) -> None:
 
 
 @contextmanager
-def supervisor_signals(*, stop: Callable[[], None], replace: Callable[[], None]) -> Generator[None, None, None]:
+def supervisor_signals(*, stop: Callable[[], None], replace: Callable[[], None]) -> Generator[None]:
     """Install a supervisor's signal handlers. The callbacks can run at any point, so they may only queue work."""
     on_hangup = stop if _on_a_terminal() else replace
     arrivals = RecentSignals()
@@ -245,7 +245,7 @@ def _signals_to_handle() -> tuple[signal.Signals, ...]:
 def _on_a_terminal() -> bool:
     try:
         return sys.stdin.isatty()
-    except (AttributeError, ValueError):
+    except AttributeError, ValueError:
         return False
 
 
@@ -338,7 +338,7 @@ _masks: Final[dict[int, Iterable[int]]] = {}
 
 
 @contextmanager
-def default_signals_in_forks(*, owns_process: bool) -> Generator[None, None, None]:
+def default_signals_in_forks(*, owns_process: bool) -> Generator[None]:
     """Reset the current signal handlers to the defaults in forked children.
 
     Unless `owns_process`, this applies only to children that jobs fork.
