@@ -150,11 +150,12 @@ def test_question_about_too_many_waits_carries_no_list_and_its_answer_ends_them(
     assert "Made 3 jobs due now" in question.press("Run 3 jobs now").text
 
 
-def test_cancel_on_the_old_page_of_a_job_that_has_died_reports_no_change(mq):
+def test_cancel_on_the_old_page_of_a_job_that_has_failed_withdraws_it(mq):
     job = mq.job(name="fail", max_attempts=1)(lambda: 1 / 0).enqueue()
     question = show(mq, f"job?id={job.id}").press("Cancel")
     burst(mq)
-    assert "the job has died" in question.press("Cancel 1 job").text
+    question.press("Cancel 1 job")
+    assert job.info().error.startswith("cancelled")
 
 
 @pytest.mark.parametrize("button", ["Retry all", "Retry selected"])

@@ -246,6 +246,7 @@ _ADVICE: dict[str, str] = {
     "not scheduled": "the job is not scheduled for later",
     "not dead": "only a dead job can be retried",
     "is a deleted child": "the job would wait forever for that child, so it stays dead: remove it, and send a new flow",
+    "has taken its own id": "that job replaces this one, so a retry would do the work twice",
     "has no copy": "on every try, the flow's first parts expired or were deleted before the rest arrived: add it again",
     "memo is full": (
         "the job has reached its limit on the number or size of recorded values: record fewer or smaller values"
@@ -405,9 +406,14 @@ def failed_children(reason: str | None) -> list[str]:
 def stems_from_cancellation(reason: str | None) -> bool:
     """Like `is_cancellation`, but also true for a parent that died because a child was cancelled.
 
-    `count_death.lua` applies the same rule.
+    `withdrawal.lua` applies the same rule.
     """
     return is_cancellation(_CHILD_PREFIXES.sub("", reason or "", count=1))
+
+
+def stems_from_withdrawal(reason: str | None) -> bool:
+    """Like `stems_from_cancellation`, but also true for an expiry. `withdrawal.lua` applies the same rule."""
+    return is_withdrawal(_CHILD_PREFIXES.sub("", reason or "", count=1))
 
 
 def cause_first(reason: str, child_name: str | None = None) -> str:

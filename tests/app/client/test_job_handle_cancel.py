@@ -22,8 +22,9 @@ from echomq import (
     mint,
 )
 from echomq.errors import IdError
+from echomq.protocol.keys import keys
 from echomq.runtime.lease_keeper import LeaseKeeper
-from support.apps import Rows, state_is
+from support.apps import Rows, burst, state_is
 from support.consumer_scene import until
 from support.servers import wait_until
 
@@ -234,3 +235,13 @@ async def test_job_that_cancels_its_asyncio_task_fails_and_is_retried(mq: EchoMQ
     (row,) = await asyncio.to_thread(dead_rows)
     assert b"CancelledError" in row["last_error"]
     await mq.aclose()
+
+
+def test_cancelled_failed_job_keeps_its_error_and_is_no_longer_a_failure(mq: EchoMQ, queue: str) -> None:
+    job = mq.job(name="fail", max_attempts=1)(lambda: 1 / 0).enqueue()
+    burst(mq)
+    error = job.info().error
+    assert [job.cancel("refunded"), job.cancel("again")] == [Cancellation.DEAD] * 2
+    assert job.info().error == f"cancelled: refunded, after {error}"
+    assert mq.inspect.jobs(state="failed").count() == 0
+    assert mq.connection().execute("EXISTS", keys(queue).metrics_died) == 0

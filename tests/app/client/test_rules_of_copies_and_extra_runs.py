@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from echomq import EchoMQ, Snooze, State, chain, mint
+from echomq import EchoMQ, Snooze, State
 from echomq.protocol.keys import keys
 from echomq.protocol.schedule_records import ScheduleDefinition, definition_of, with_options
 from support.apps import burst
@@ -63,19 +63,3 @@ def test_schedule_passes_extra_stored_options_to_its_runs(mq: EchoMQ, server: Se
         mq.clock.advance(minutes=61)
         mq.drain_blocking()
         assert [each.options["priority"] for each in mq.enqueued()] == [7, 7]
-
-
-@pytest.mark.parametrize("key", ["own_id", "dedup"])
-@pytest.mark.parametrize("how", ["waiting", "in a flow", "completed", "eager"])
-def test_two_functions_sharing_an_own_id_or_dedup_key_log_a_warning(mq: EchoMQ, caplog, key: str, how: str) -> None:
-    receipt, ship = (mq.job(name=f"{name} {mint()}")(lambda: None) for name in ("receipt", "ship"))
-    with mq.eager() if how == "eager" else mq:
-        receipt.options(**{key: "order-17"}).enqueue()
-        receipt.options(**{key: "order-17"}).enqueue()
-        if how == "completed":
-            burst(mq)
-        call = ship.options(**{key: "order-17"}).s()
-        job = chain(ship.s(), call).enqueue().job if how == "in a flow" else call.enqueue()
-    warnings = [each for each in caplog.messages if "share the" in each]
-    assert job.duplicate == (key == "own_id" or how in ("waiting", "in a flow"))
-    assert [receipt.name in each and ship.name in each for each in warnings] == [True] * job.duplicate

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
@@ -210,23 +209,6 @@ def test_a_throttle_runs_the_newest_arguments_last_when_its_job_outlives_the_win
     throttled.enqueue(3)
     assert (s.runs(), s.runs(3_000)) == ([], [3]), "the second send began a window"
     assert s.mq.connection().execute("KEYS", f"emq:{{{s.queue}}}:last:*") == []
-
-
-@pytest.mark.parametrize("how", ["debounce", "throttle", "throttle, after the first has ended"])
-async def test_two_functions_sharing_a_debounce_or_throttle_key_warn_once(
-    s: Scene, how: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    names = f"reindex {s.queue}", f"notify {s.queue}"
-    first, second = (getattr(s.mq.job(name=name)(lambda user: None), how[:8])("user:7", 60) for name in names)
-    for send in (first, first):
-        await send.aenqueue(7)
-    if how.endswith("ended"):
-        await asyncio.to_thread(s.runs)
-    assert caplog.messages == []
-    assert all(job.duplicate for job in await s.mq.aenqueue_many([second.s(7), first.s(7), second.s(7)]))
-    (warning,) = caplog.messages
-    assert warning.startswith(f"jobs {names[0]!r} and {names[1]!r} share the {how[:8]} key 'user:7'")
-    await s.mq.aclose()
 
 
 def test_eager_mode_skips_the_waits_and_keeps_the_throttle() -> None:

@@ -218,15 +218,6 @@ def test_dedup_key_returns_the_existing_job_until_it_completes(mq: EchoMQ, queue
     assert not any(job.duplicate for job in send_all("earlier", "new"))
 
 
-def test_dedup_key_shared_by_two_functions_logs_a_warning(
-    mq: EchoMQ, queue: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    names = [f"{queue} {number}" for number in range(2)]
-    mq.enqueue_many(mq.remote(name).options(dedup="user:7").s() for name in names)
-    [warning] = [message for message in caplog.messages if "share the" in message]
-    assert warning.startswith(f"jobs {names[0]!r} and {names[1]!r} share the deduplication key 'user:7'")
-
-
 def test_lanes_take_turns_in_the_order_of_their_first_calls(mq: EchoMQ, queue: str, send) -> None:
     names = ["zeta", 'é "\\ 🙂', "alpha", "keyed", "beta"]
     sent = mq.enqueue_many(send.options(lane=name, dedup="k" if name == "keyed" else None).s("a") for name in names)

@@ -163,7 +163,7 @@ def test_snooze_leaves_the_job_scheduled_and_discard_fails_it(mq: EchoMQ) -> Non
         assert mq.drain_blocking().scheduled == 1
         assert (napping.cancel("not wanted"), napping.state(), napping.cancel()) == (
             *(Cancellation.DEAD, State.DEAD),
-            Cancellation.GONE,
+            Cancellation.DEAD,
         )
         with pytest.raises(JobCancelled, match="was cancelled: cancelled: not wanted"):
             napping.get()

@@ -146,7 +146,7 @@ def test_check_queues_returns_only_queues_that_need_work(server: Server) -> None
         raw.execute("SET", keys("q11").missing, 1)
         raw.execute("ZADD", keys("q12").dead, 0, "x")
         needs = mq.run(check_queues([keys(queue).pending for queue in QUEUES], "w", heartbeat=False, retention=True))
-    beats, retentions = [(n, QueueNeed.BEAT) for n in range(4, 10)], [(n, QueueNeed.RETENTION) for n in (10, 11)]
+    beats, retentions = [(n, QueueNeed.BEAT) for n in range(4, 10)], [(n, QueueNeed.RETENTION) for n in (10, 11, 12)]
     assert needs == [(1, QueueNeed.CLAIM), *beats, *retentions]
 
 

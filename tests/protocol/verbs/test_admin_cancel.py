@@ -66,9 +66,10 @@ def test_cancel_reason_is_stored_with_a_cancelled_prefix(scene: Scene, reason: s
     assert scene.row(job_id)[b"last_error"] == text.encode()
 
 
-def test_cancelling_a_dead_job_changes_nothing(scene: Scene) -> None:
+@pytest.mark.parametrize("error", ["cancelled: by me", "expired: too late"])
+def test_cancelling_a_cancelled_or_expired_job_changes_nothing(scene: Scene, error: str) -> None:
     job_id = make_active(scene)
-    scene.run(jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="boom"))
+    scene.run(jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error=error))
     before = scene.dump()
     assert scene.run(admin.cancel_job(scene.queue, job_id)) is Cancellation.DEAD
     assert scene.dump() == before

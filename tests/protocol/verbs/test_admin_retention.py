@@ -77,12 +77,12 @@ def test_dead_max_purges_jobs_without_died_ms_and_then_the_earliest_deaths(scene
 def test_chosen_jobs_are_spared_if_they_were_retried_or_the_limit_was_raised(scene: Scene) -> None:
     ids = make_dead(scene, 6)
     keep(scene, 1, None)
-    *_, chosen = scene.run(admin.retention_step(scene.queue, after="", budget=1))
+    chosen = scene.run(admin.retention_step(scene.queue, after="", budget=1)).chosen
     assert chosen == [job_id.encode() for job_id in ids[1:5]]
     scene.run(admin.reprocess_job(scene.queue, ids[1]))
     keep(scene, 2, None)
     while chosen:
-        *_, chosen = scene.run(admin.retention_step(scene.queue, after="", budget=1, chosen=chosen))
+        chosen = scene.run(admin.retention_step(scene.queue, after="", budget=1, chosen=chosen)).chosen
     apply(scene)
     assert dead_ids(scene) == ids[4:]
     assert scene.run(metrics.state(scene.queue, ids[1])) is State.PENDING
@@ -238,9 +238,11 @@ def test_purging_a_dead_child_does_not_change_the_parent_count(scene: Scene, die
     assert scene.run(flows.outstanding(scene.queue, root.id)) == waits
 
 
-def test_set_retention_with_none_clears_the_settings(scene: Scene) -> None:
+def test_set_retention_with_none_stores_forever_outside_the_limits_until_the_default_returns(scene: Scene) -> None:
     keep(scene, 1, HOUR)
     keep(scene, None, None)
+    assert scene.execute("HKEYS", scene.keys.meta) == [b"dead_forever"]
+    scene.run(admin.set_retention(scene.queue, dead_max=None, dead_age_ms=None, default=True))
     assert scene.execute("EXISTS", scene.keys.meta) == 0
 
 

@@ -150,6 +150,9 @@ class AdminModel(FlowModel):
         self.dead.discard(job_id)
         if row.parent and row.parent_queue:
             self.settle_entry(self.death_entry(job_id, row.last_error or b""))
+            if row.cancel:
+                before = (row.last_error or b"")[len(row.cancel + b", after ") :]
+                self.settle_entry(self.death_entry(job_id, before))
         if row.dedup is not None and self.living_holder(row.dedup) not in (None, job_id):
             row.dedup = None
         elif row.dedup is not None and self.claims.get(row.dedup, ("", False))[0] != job_id:
@@ -172,6 +175,8 @@ class AdminModel(FlowModel):
         if row is None:
             return Cancellation.GONE
         if job_id in self.dead:
+            if not (error := row.last_error or b"").startswith((b"cancelled", b"expired: ")):
+                row.last_error, row.cancel = reason + b", after " + error, reason
             return Cancellation.DEAD
         if job_id in self.active:
             row.cancel = reason

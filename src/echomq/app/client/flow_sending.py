@@ -12,12 +12,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from echomq.app.client.backend import Backend, Connected
-from echomq.app.client.dead_holder_warning import check_holders
+from echomq.app.client.own_id_conflicts import unless_conflict
 from echomq.app.client.planned import Planned
 from echomq.app.client.receipts import new_token
 from echomq.app.client.send_options import NO_OPTIONS
 from echomq.app.client.send_order import with_later_ids
-from echomq.app.client.shared_key_warning import warn_of_sharer
 from echomq.app.client.watched_sends import WatchedSend
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.interruptions import uninterrupted
@@ -27,7 +26,7 @@ from echomq.protocol.errors import DisconnectedError, Refusal, ServerFullError, 
 from echomq.protocol.large_flows import conflict_error, interrupted_error
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs import flows
-from echomq.protocol.verbs.admission import NO_MAP, Admitted, Options, fresh_ids, sharer_in
+from echomq.protocol.verbs.admission import NO_MAP, Admitted, Options, fresh_ids, function_name
 from echomq.protocol.verbs.flows import Node
 
 _TRIES: Final = 3
@@ -47,18 +46,20 @@ def send_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
     """Enqueue one flow, given as its last job or as the members of the group that it ends with."""
     if (eager := mq.backend.eager) is not None:
         nodes = _Numbering(tops, mint(), 0).nodes
-        return nodes, eager.internal_admit_flow(tops, nodes)
+        return nodes, unless_conflict(mq, tops[0].job, eager.internal_admit_flow(tops, nodes))
     with WatchedSend(mq, (top.job for top in tops)):
-        return mq.run(flow_plan(mq.backend, tops))
+        nodes, admitted = mq.run(flow_plan(mq.backend, tops))
+        return nodes, unless_conflict(mq, tops[0].job, admitted)
 
 
 async def asend_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
     """Async version of `send_flow`."""
     if (eager := mq.backend.eager) is not None:
         nodes = _Numbering(tops, mint(), 0).nodes
-        return nodes, await eager.internal_aadmit_flow(tops, nodes)
+        return nodes, unless_conflict(mq, tops[0].job, await eager.internal_aadmit_flow(tops, nodes))
     with WatchedSend(mq, (top.job for top in tops)):
-        return await mq.arun(flow_plan(mq.backend, tops))
+        nodes, admitted = await mq.arun(flow_plan(mq.backend, tops))
+        return nodes, unless_conflict(mq, tops[0].job, admitted)
 
 
 def flow_plan(backend: Backend, tops: Sequence[Planned], minted: str = "", link: Options = NO_MAP) -> Plan[FlowSent]:
@@ -85,7 +86,6 @@ def flow_plan(backend: Backend, tops: Sequence[Planned], minted: str = "", link:
             if refusal is not Refusal.FLOW_ID_TAKEN:
                 raise
         else:
-            yield from check_holders([(tops[0].job, admitted)])
             return nodes, admitted
         job, other_id = with_later_ids(tops[0].job, step), next(other_ids)
         if taken == nodes[0].id:  # otherwise the last job keeps a given id, which the caller may have passed on
@@ -169,10 +169,9 @@ def _try_to_add(top: Planned, nodes: Sequence[Node], *, reply_lost: bool) -> Pla
         holder, _, other = detail.partition(" ")
         if holder == root.id and not (reply_lost or top.job.options.id):
             raise conflict_error(root.id, "is taken") from error
-        warn_of_sharer(top.job.name, sharer_in([holder.encode(), other.encode()]), root.options)
         if reply_lost or top.job.options.id:
             yield from flows.was_added(root)  # unlike a refusal, this call waits until the replicas have the flow
-        admitted = Admitted(Admission.DUPLICATE, holder)
+        admitted = Admitted(Admission.DUPLICATE, holder, function_name(other.encode()))
     return Admitted(Admission.ADMITTED, root.id) if reply_lost and admitted.id == root.id else admitted
 
 

@@ -13,34 +13,29 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeAlias, TypeVar, cast
-
-from msgspec.structs import replace
+from typing import Any, Final, TypeAlias, cast
 
 from echomq.app.client.backend import Connected
 from echomq.app.client.concurrent_sends import bulk_ranges
-from echomq.app.client.dead_holder_warning import check_holders
 from echomq.app.client.flow_sending import FlowSent, asend_flow, flow_plan, send_flow
+from echomq.app.client.own_id_conflicts import own_id_conflict, unless_conflict
 from echomq.app.client.planned import Planned, Send
 from echomq.app.client.send_options import NO_OPTIONS
 from echomq.app.client.send_order import any_ordered, sections
 from echomq.app.client.sender_events import announce_added, is_observed, observed
-from echomq.app.client.shared_key_warning import warn_of_sharer
 from echomq.app.client.watched_sends import WatchedSend, is_watched
 from echomq.identity import interruptions
 from echomq.identity.id_format import unix_ms
 from echomq.identity.minter import mint, minter, wall_clock_ms
-from echomq.protocol.call import Call, Plan, Reply
+from echomq.protocol.call import Call, Plan
 from echomq.protocol.composition import together
 from echomq.protocol.errors import DisconnectedError, EchoMQError, ReplicationError, WireError
-from echomq.protocol.replies import Admission, as_list
+from echomq.protocol.replies import Admission
 from echomq.protocol.verbs import jobs
-from echomq.protocol.verbs.admission import Admitted, accepted, admit_many, fresh_ids, name_id, sharer_in
+from echomq.protocol.verbs.admission import Admitted, accepted, admit_many, fresh_ids, name_id
 from echomq.wire.calls import run_plan, run_plan_blocking
 from echomq.wire.gevent_patches import connections_need_their_thread
 from echomq.wire.replicated_calls import REMEMBER_IDS_MS
-
-T = TypeVar("T")
 
 BATCH_SIZE: Final = 2_000
 """Jobs per round trip."""
@@ -77,7 +72,7 @@ def send(mq: Connected, job: Send, payload: bytes, in_watch: bool = False) -> Ad
     if options.expires_ms is not None:
         payload = options.with_expiry(payload, mq.server_ms())
     if backend.eager is not None:
-        return backend.eager.admit(queue, payload, options)
+        return unless_conflict(mq, job, backend.eager.admit(queue, payload, options))
     conn = backend.connections.blocking()
     minted, tries, admitted = mint(), None, None
     job_id = options.id or minted
@@ -97,9 +92,7 @@ def send(mq: Connected, job: Send, payload: bytes, in_watch: bool = False) -> Ad
     if (mq.events or is_observed()) and (publication := announce_added(queue, admitted, events=mq.events)):
         with suppress(EchoMQError):  # the job is enqueued even if publishing fails
             conn.run(publication)
-    if options.own_id is not None and admitted.verdict is _DUPLICATE:
-        conn.run(check_holders([(job, admitted)]))
-    return admitted
+    return admitted if options.own_id is None else unless_conflict(mq, job, admitted)
 
 
 async def asend(mq: Connected, job: Send, payload: bytes, in_watch: bool = False) -> Admitted:
@@ -111,7 +104,7 @@ async def asend(mq: Connected, job: Send, payload: bytes, in_watch: bool = False
     if options.expires_ms is not None:
         payload = options.with_expiry(payload, await mq.aserver_ms())
     if backend.eager is not None:
-        return await backend.eager.aadmit(queue, payload, options)
+        return unless_conflict(mq, job, await backend.eager.aadmit(queue, payload, options))
     while (sends := backend.connections.concurrent_sends()) is None:
         await backend.connections.for_this_loop()
     minted, tries, admitted = mint(), None, None
@@ -132,9 +125,7 @@ async def asend(mq: Connected, job: Send, payload: bytes, in_watch: bool = False
     if (mq.events or is_observed()) and (publication := announce_added(queue, admitted, events=mq.events)):
         with suppress(EchoMQError):
             await sends.flushed().submit(publication)
-    if options.own_id is not None and admitted.verdict is _DUPLICATE:
-        await run_plan(check_holders([(job, admitted)]), mq.arun, partial(_arun_many, mq))
-    return admitted
+    return admitted if options.own_id is None else unless_conflict(mq, job, admitted)
 
 
 def may_have_run(answer: object) -> bool:
@@ -262,19 +253,10 @@ class _Batch:
     def _add_admissions(self, queue: str, options: dict[int, bytes]) -> None:
         for part, ids, payloads in self._parts([*options]):
             call = admit_many(queue, ids, payloads, [options[at] for at in part])
-            if keyed := [at for at in part if self._sends[at].options.dedup]:
-                for at in keyed:
+            for at in part:
+                if self._sends[at].options.dedup:
                     self._sends[at].options.record_for_tests(self._ids[at])
-                call = replace(call, decode=partial(self._warn_and_decode, part, call.decode))
             self._calls.append((part, call))
-
-    def _warn_and_decode(self, part: list[int], decode: Callable[[Reply], T], reply: Reply) -> T:
-        """Decode the reply of `admit_many`, and warn if a job's key is held by a job of a different function."""
-        answers = decode(reply)
-        for at, item in zip(part, as_list(reply), strict=True):
-            if other := sharer_in(item):
-                warn_of_sharer(self._sends[at].name, other, self._sends[at].options.for_server)
-        return answers
 
     def _parts(self, indexes: list[int]) -> Iterator[tuple[list[int], list[str], list[bytes]]]:
         """Split jobs into bulk calls. Yield the indexes, ids and payloads of each."""
@@ -299,7 +281,6 @@ class _Batch:
         The plan yields only lists of calls, whose errors come back as values, so it never raises.
         """
         tries: dict[int, _Tries] = {}
-        with_own_id: list[tuple[Send, Admitted]] = []
         while self._calls:
             replies = yield [call for _, call in self._calls]
             again: list[int] = []
@@ -310,15 +291,14 @@ class _Batch:
                     outcome, self._ids[at] = job_tries.outcome(answer), job_tries.id
                 if outcome is None:
                     again.append(at)
+                elif isinstance(outcome, Admitted):
+                    self._answers[at] = own_id_conflict(self._mq, self._sends[at], outcome) or outcome
                 else:
                     self._answers[at] = outcome
-                    if isinstance(outcome, Admitted) and self._sends[at].options.own_id is not None:
-                        with_own_id.append((self._sends[at], outcome))
             self._calls = []
             self._add_calls(again)
         if publications := self._announce():
             yield publications
-        yield from check_holders(with_own_id)
         yield from together(map(self._add_flow, self._flows))
         return self._sends, self._ids, self._answers
 
@@ -329,7 +309,8 @@ class _Batch:
             self._mq.backend, [Planned(job, job.options.without_expiry(self._payloads[at]))], self._ids[at]
         )
         try:
-            _, self._answers[at] = yield from cast("Plan[FlowSent]", observed(plan, events=self._mq.events))
+            _, admitted = yield from cast("Plan[FlowSent]", observed(plan, events=self._mq.events))
+            self._answers[at] = unless_conflict(self._mq, job, admitted)
         except EchoMQError as error:
             self._answers[at] = error
 

@@ -273,7 +273,7 @@ class QueueOverview:
     @property
     def dead_warning(self) -> str | None:
         """If dead jobs pile up, a sentence with their number and the command that limits how many are kept."""
-        return queue_view.dead_warning(self.queue, self.seen.dead) if self.seen.dead_pile_up else None
+        return queue_view.dead_warning(self.queue, self.seen.dead_pile) if self.seen.dead_pile else None
 
     @property
     def waits(self) -> bool:

@@ -13,11 +13,9 @@ from types import TracebackType
 from typing import Any, Final, NoReturn, Self, TypeVar, cast
 
 from echomq.app.app import App
-from echomq.app.client.dead_holder_warning import warn_of_dead_holder
 from echomq.app.client.loop_thread import LoopThread
 from echomq.app.client.planned import Planned
 from echomq.app.client.send_options import SendOptions
-from echomq.app.client.shared_key_warning import warn_of_sharer
 from echomq.app.errors import EagerError, failure_of, split_traceback
 from echomq.app.execution import django_connections, django_scope
 from echomq.app.execution.callback_jobs import AppCallback
@@ -43,7 +41,13 @@ from echomq.identity.minter import mint, wall_clock_ms
 from echomq.identity.times import instant, utc_datetime
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.composition import one
-from echomq.protocol.errors import CHILD_FAILED, StateError, stems_from_cancellation
+from echomq.protocol.errors import (
+    CHILD_FAILED,
+    StateError,
+    is_withdrawal,
+    stems_from_cancellation,
+    stems_from_withdrawal,
+)
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import Admission, Claimed, State
 from echomq.protocol.validation import MAX_SPAN_MS, flag, payload_of
@@ -164,8 +168,8 @@ class Eager(Trial):
         self._dispatcher = Dispatcher(mq, self._host)
         self._jobs: dict[str, EagerJob] = {}
         self._sent: list[Enqueued] = []
-        self._throttles: dict[tuple[str, str], tuple[str, float]] = {}
-        """Maps (queue, throttle key) to the id of the job that holds the key, and the time when the throttle ends."""
+        self._throttles: dict[tuple[str, str, str], tuple[str, float]] = {}
+        """Maps (queue, job name, throttle key) to the id of the key's holder, and the time when the throttle ends."""
         self._own_ids: dict[str, str] = {}
         """Maps the server key of each own id to the job's id."""
         self._on_callers_loop = False
@@ -197,8 +201,8 @@ class Eager(Trial):
 
     def admit(self, queue: str, payload: bytes, options: SendOptions) -> Admitted:
         """Run a job and report it as admitted, whatever its outcome."""
-        if holder := self._holder(queue, payload, options):
-            return Admitted(Admission.DUPLICATE, holder)
+        if duplicate := self._duplicate(queue, payload, options):
+            return duplicate
         job = self._add(queue, payload, options)
         with self._unblocked_loop() as loop:
             self._run(job, loop)
@@ -206,8 +210,8 @@ class Eager(Trial):
 
     async def aadmit(self, queue: str, payload: bytes, options: SendOptions) -> Admitted:
         """Async version of `admit`."""
-        if holder := self._holder(queue, payload, options):
-            return Admitted(Admission.DUPLICATE, holder)
+        if duplicate := self._duplicate(queue, payload, options):
+            return duplicate
         job = self._add(queue, payload, options)
         # Use a task, so that context variables set by the job do not leak to the caller.
         await asyncio.create_task(self._arun(job))
@@ -215,8 +219,8 @@ class Eager(Trial):
 
     def internal_admit_flow(self, tops: Sequence[Planned], nodes: Sequence[Node]) -> Admitted:
         """Run a flow's jobs one after another, children first."""
-        if holder := self._holder(nodes[0].queue, tops[0].payload, tops[0].job.options):
-            return Admitted(Admission.DUPLICATE, holder)
+        if duplicate := self._duplicate(nodes[0].queue, tops[0].payload, tops[0].job.options):
+            return duplicate
         with self._unblocked_loop() as loop:
             for job in self._flow(tops, nodes):
                 self._run(job, loop)
@@ -224,8 +228,8 @@ class Eager(Trial):
 
     async def internal_aadmit_flow(self, tops: Sequence[Planned], nodes: Sequence[Node]) -> Admitted:
         """Async version of `internal_admit_flow`."""
-        if holder := self._holder(nodes[0].queue, tops[0].payload, tops[0].job.options):
-            return Admitted(Admission.DUPLICATE, holder)
+        if duplicate := self._duplicate(nodes[0].queue, tops[0].payload, tops[0].job.options):
+            return duplicate
         for job in self._flow(tops, nodes):
             await asyncio.create_task(self._arun(job))
         return self._admitted(*(self._jobs[node.id] for node in nodes))
@@ -308,6 +312,12 @@ class Eager(Trial):
                 return ()
             case "pause lane for" | "job position":
                 return None
+            case "cancel job" if job is not None and job.ending.state is State.DEAD:
+                if not is_withdrawal(error := job.ending.error):
+                    job.ending = JobStatus(
+                        State.DEAD, error=f"{_text(call.args[1])}, after {error}", failures=job.failures
+                    )
+                return Cancellation.DEAD
             case "cancel job":
                 if job is None or job.ending is not _SNOOZED:
                     return Cancellation.GONE
@@ -348,23 +358,20 @@ class Eager(Trial):
                 job.ending = JobStatus(State.ACTIVE)
                 yield job
 
-    def _holder(self, queue: str, payload: bytes, options: SendOptions) -> str | None:
-        """Return the id of an existing job that makes this send a duplicate: by id, by own id or by a throttle."""
-        own = None if options.own_id is None else self._own_ids.get(keys(queue).own_id(options.own_id))
-        if holder := self._if_known(options.id):
-            return holder
-        if holder := self._if_known(own) or self._throttled_by(queue, options):
-            names = [read_payload(self.mq, data)[0] for data in (payload, self._jobs[holder].payload)]
-            warn_of_sharer(names[0], names[1], options.for_server)
-            if options.own_id is not None and self._jobs[holder].ending.state is State.DEAD:
-                warn_of_dead_holder(queue, names[0], options.own_id, holder)
-        return holder
+    def _duplicate(self, queue: str, payload: bytes, options: SendOptions) -> Admitted | None:
+        """Return the reply if an existing job makes this send a duplicate: by id, by own id or by a throttle."""
+        if holder := self._if_known(options.id) or self._throttled_by(queue, payload, options):
+            return Admitted(Admission.DUPLICATE, holder)
+        own = None if options.own_id is None else self._if_known(self._own_ids.get(keys(queue).own_id(options.own_id)))
+        if own is None or stems_from_withdrawal(self._jobs[own].ending.error):
+            return None
+        return Admitted(Admission.DUPLICATE, own, _name_in(self._jobs[own].payload))
 
     def _if_known(self, job_id: str | None) -> str | None:
         job = self._jobs.get(job_id or "")
         return job.id if job and (job.ending.state is not State.ABSENT or job.ending.result is not None) else None
 
-    def _throttled_by(self, queue: str, options: SendOptions) -> str | None:
+    def _throttled_by(self, queue: str, payload: bytes, options: SendOptions) -> str | None:
         """Return the id of the job whose throttle drops this send, if any.
 
         A throttle with `replace` never does: it only delays the job, and eager mode skips delays.
@@ -372,18 +379,18 @@ class Eager(Trial):
         key = options.key
         if not isinstance(key, Throttle) or key.replace:
             return None
-        holder, until = self._throttles.get((queue, key.key), (None, 0.0))
+        holder, until = self._throttles.get((queue, _name_in(payload), key.key), (None, 0.0))
         return holder if time.monotonic() < until else None
 
     def _add(self, queue: str, payload: bytes, options: SendOptions, job_id: str | None = None) -> EagerJob:
-        if (name := encoding.name_in(payload, len(payload))) in self.mq.internal_remotes and name not in self.mq.names:
+        if (name := _name_in(payload)) in self.mq.internal_remotes and name not in self.mq.names:
             raise _no_server(f"the remote job {name!r}")
         job = EagerJob(job_id or options.id or mint(), queue, payload, options.lane and lane_id(options.lane))
         if options.own_id is not None:
             self._own_ids[keys(queue).own_id(options.own_id)] = job.id
         self._jobs[job.id] = job
         if isinstance(key := options.key, Throttle):
-            self._throttles[queue, key.key] = job.id, time.monotonic() + key.window_ms / 1_000
+            self._throttles[queue, name, key.key] = job.id, time.monotonic() + key.window_ms / 1_000
         self._sent.append(_record(self.mq, job, options))
         return job
 
@@ -482,7 +489,7 @@ class Eager(Trial):
         for callback in callbacks:
             if isinstance(callback, AppCallback):
                 queue, payload, options = callback.job.queue, payload_of(callback.payload), callback.job.options
-                if not self._holder(queue, payload, options):
+                if not self._duplicate(queue, payload, options):
                     yield self._add(queue, payload, options, callback.id)
 
     def _admitted(self, *ended: EagerJob) -> Admitted:
@@ -585,6 +592,10 @@ def _record(mq: App, job: EagerJob, options: SendOptions) -> Enqueued:
         state=state,
         options=by_name(options),
     )
+
+
+def _name_in(payload: bytes) -> str:
+    return encoding.name_in(payload, len(payload)) or ""
 
 
 def _text(arg: object) -> str:

@@ -171,7 +171,7 @@ def _cancel(scene: ScenarioQueue) -> None:
     scene.expect(
         "the reply to cancelling a dead job", scene.run(admin.cancel_job(scene.queue, dead)), Cancellation.DEAD
     )
-    scene.expect("the dead job's last error", scene.field(dead, "last_error"), b"fatal")
+    scene.expect("the dead job's last error", scene.field(dead, "last_error"), b"cancelled, after fatal")
     running = scene.active_job()
     request = admin.cancel_job(scene.queue, running.id)
     scene.expect("the reply to cancelling an active job", scene.run(request), Cancellation.REQUESTED)

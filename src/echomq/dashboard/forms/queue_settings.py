@@ -36,7 +36,9 @@ _LIMITS: Final = {
         "Keep dead", "The maximum number of dead jobs to keep. Workers delete the oldest first.", "Dead jobs to keep"
     ),
     "keep_dead_for": _Limit(
-        "Keep dead for", "How long dead jobs are kept before workers delete them.", "Duration, such as 12h or 7d"
+        "Keep dead for",
+        "How long dead jobs are kept. The default deletes only cancelled and expired jobs, after 30 days.",
+        "Duration, such as 12h or 7d, or default",
     ),
     "keep_completed": _Limit(
         "Keep completed",
@@ -52,7 +54,7 @@ def table(visit: Visit, queue: QueueInfo) -> Html:
     rows = {
         setting: [
             html("{}{}", limit.name, page_parts.below(limit.meaning)),
-            _format_value(getattr(queue, setting), ",") or html('<span class="soft">no limit</span>'),
+            _format_value(_current(queue, setting), ",") or html('<span class="soft">no limit</span>'),
             page_parts.button(visit, "Change", limit.name, "ask", ACTION, queue=queue.name, setting=setting),
         ]
         for setting, limit in _LIMITS.items()
@@ -69,7 +71,7 @@ def question(visit: Visit) -> tuple[str, Html]:
         '<p class="soft">Leave this empty for no limit.</p>',
         limit.meaning,
         limit.field,
-        _format_value(getattr(visit.mq.run(queue_info(queue)), setting)),
+        _format_value(_current(visit.mq.run(queue_info(queue)), setting)),
     )
 
 
@@ -80,7 +82,11 @@ def warning(visit: Visit) -> tuple[str, Html] | None:
     jobs would be deleted, or if the user has already confirmed.
     """
     (queue, setting), value = _queue_and_setting(visit), _value(visit)
-    if visit.param("sure") or value is None or setting not in ("keep_dead", "keep_dead_for", "keep_completed"):
+    if (
+        visit.param("sure")
+        or value in (None, "default")
+        or setting not in ("keep_dead", "keep_dead_for", "keep_completed")
+    ):
         return None
     seen = visit.mq.run(queue_view.queue(queue))
     sure = html(
@@ -128,10 +134,14 @@ def _value(visit: Visit) -> int | str | timedelta | None:
     if text in ("", "none"):
         return None
     if setting == "keep_dead_for":
-        return parse_duration("the value", text.replace(" ", "")) * MS
+        return text if text == "default" else parse_duration("the value", text.replace(" ", "")) * MS
     if setting != "rate" and not (text.isdecimal() and len(text) <= 15):
         raise InvalidInputError(f"the limit must be a whole number, or empty for no limit, not {text!r:.60}")
     return text if setting == "rate" else int(text)
+
+
+def _current(queue: QueueInfo, setting: str) -> int | str | timedelta | None:
+    return "default" if setting == "keep_dead_for" and queue.keep_cancelled_for else getattr(queue, setting)
 
 
 def _format_value(value: int | str | timedelta | None, separator: str = "") -> str:

@@ -141,13 +141,17 @@ def set_rate(queue: str, n: int | None, *, period_ms: int | None = None) -> Call
     )
 
 
-def set_retention(queue: str, *, dead_max: int | None, dead_age_ms: int | None) -> Call[None]:
-    """Set how many dead jobs are kept and for how long; None means no limit. The pump applies this with `retain`."""
+def set_retention(queue: str, *, dead_max: int | None, dead_age_ms: int | None, default: bool = False) -> Call[None]:
+    """Set how many dead jobs are kept and for how long; None means no limit. The pump applies this with `retain`.
+
+    With `default` and no limit, cancelled and expired jobs are kept for 30 days, as in a queue that was never set.
+    """
     return _set(
         queue,
         "set retention",
         dead_max=None if dead_max is None else integer("dead_max", dead_max, least=0),
         dead_age_ms=None if dead_age_ms is None else milliseconds("dead_age_ms", dead_age_ms),
+        dead_forever=1 if dead_max is None and dead_age_ms is None and not default else None,
     )
 
 
@@ -168,12 +172,18 @@ class RetentionStep(NamedTuple):
     """Whether `spares_owed` may have kept jobs beyond a limit."""
     chosen: Sequence[Arg]
     """The ids of the next jobs to delete. Passing them to the next step saves it the search for them."""
+    examined: int
+    """How many jobs the default retention has read. If it is 0, that has nothing left to do."""
+    in_flows: Sequence[str]
+    """The jobs that the default retention would have deleted, but that belong to flows."""
 
 
 def _decode_retention(reply: Reply) -> RetentionStep:
-    purged, after, trimmed, has_spared, chosen = as_list(reply)
-    ids = [as_bytes(job_id) for job_id in as_list(chosen)]
-    return RetentionStep(as_int(purged), as_text(after), as_int(trimmed), as_flag(has_spared), ids)
+    purged, after, trimmed, has_spared, chosen, examined, in_flows = as_list(reply)
+    ids, flow_ids = [*map(as_bytes, as_list(chosen))], [*map(as_text, as_list(in_flows))]
+    return RetentionStep(
+        as_int(purged), as_text(after), as_int(trimmed), as_flag(has_spared), ids, as_int(examined), flow_ids
+    )
 
 
 def retain(queue: str, *, after: str = "", budget: int = DELETE_STEP) -> Call[tuple[int, str]]:

@@ -87,6 +87,8 @@ class Admitted(Record, frozen=True, gc=False):
 
     verdict: Admission
     id: str
+    other_function: str | None = None
+    """The name of that job's function, if it holds the own id and its name differs."""
 
 
 def admit(
@@ -104,7 +106,8 @@ def admit(
 ) -> Call[Admitted]:
     """Enqueue a job with options. `lane_text` is the lane's readable name, stored for display.
 
-    If another job in the queue has the same `own_id`, and still has a row or a result, that job is returned.
+    If another job in the queue has the same `own_id`, and still has a row or a result, that job is returned. A
+    job that was cancelled or has expired gives up its own id instead.
     """
     if lane_text and group is None:
         raise InvalidInputError(
@@ -154,12 +157,12 @@ def admit_with(queue: str, job_id: str, payload: bytes | str, options: Options) 
     has_time = "at" in options or "in" in options
 
     def decode(reply: Reply) -> Admitted:
-        added_as = job_id
+        added_as, other = job_id, None
         if isinstance(reply, list):
-            added_as = as_text(reply[2]) if len(reply) > 2 else job_id
+            added_as, other = as_text(reply[2]) if len(reply) > 2 else job_id, function_name(as_bytes(reply[1]))
             reply = reply[0]
         if isinstance(reply, bytes):
-            return Admitted(Admission.DUPLICATE, as_text(reply))
+            return Admitted(Admission.DUPLICATE, as_text(reply), other)
         if as_int(reply) == 0:
             return Admitted(Admission.DUPLICATE, job_id)
         return Admitted(Admission.SCHEDULED if has_time or reply == _PUT_OFF else Admission.ADMITTED, added_as)
@@ -223,15 +226,10 @@ def _decode_refusal_or_duplicate(item: Reply, job_id: str) -> Admission | Admitt
     return _VERDICTS[item[0]] if isinstance(item[0], int) else Admitted(Admission.DUPLICATE, as_text(item[0]))
 
 
-def sharer_in(reply: Reply) -> str | None:
-    """Return the function name in an `admit` reply, or None if it has none.
-
-    The reply has a name if the deduplication key or own id was already held by a job of a different function.
-    """
-    if not isinstance(reply, list) or len(reply) < 2:
-        return None
+def function_name(json: bytes) -> str | None:
+    """Decode the function name in a reply, which is empty unless a job of a different function holds the own id."""
     try:
-        return msgspec.json.decode(as_bytes(reply[1]), type=str)
+        return msgspec.json.decode(json, type=str) if json else None
     # The existing job's payload looked like an app's envelope, but its function name is not valid JSON.
     except msgspec.DecodeError, UnicodeDecodeError:
         return None

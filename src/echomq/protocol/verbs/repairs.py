@@ -23,7 +23,7 @@ def run_now(queue: str, job_id: str, ended_claims: int) -> Call[bool]:
 
 
 def cancel(queue: str, job_id: str, reason: str) -> Call[bool]:
-    """Like `admin.cancel_job`, but return whether the call changed the job, which it does not for a dead one."""
+    """Like `admin.cancel_job`, but return whether the call changed the job, which it does not for a withdrawn one."""
 
     def decode(reply: Reply) -> bool:
         return reply in (admin.BURIED, admin.Cancellation.REQUESTED.encode())

@@ -168,7 +168,7 @@ def from_row(
         cancel=text_or_none(field(b"cancel")),
         parent=text_or_none(field(b"parent")),
         parent_queue=text_or_none(field(b"parent_queue")),
-        dedup=text_or_none(field(b"dedup")),
+        dedup=(text_or_none(field(b"dedup")) or "").partition("\n")[0] or None,  # without the function's name
         own_id=text_or_none(field(b"own_id")),
         progress=progress_value(progress, number=b"progress_number" in row),
         behind=text_or_none(field(b"behind")),

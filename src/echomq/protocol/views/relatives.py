@@ -37,6 +37,10 @@ class Relatives(NamedTuple):
     lacks_a_child: bool
     """Whether the job is dead and can never run again, because one of its children was deleted."""
     gathers: bool
+    failed: bool
+    """Whether the job is dead, and no cancel or expiry is the cause, not even that of a descendant."""
+    replaced: bool
+    """Whether another job has taken this job's own id."""
 
 
 def parents_in(queue: str, parent: str | None, parent_queue: str | None, also: str | None) -> tuple[Place, ...]:
@@ -57,11 +61,11 @@ def relatives(queue: str, ids: Sequence[str]) -> Plan[dict[Place, Relatives]]:
 
 def _relatives(queue: str, reply: Reply) -> dict[Place, Relatives]:
     found: dict[Place, Relatives] = {}
-    for job_id, dead, error, parent, parent_queue, policy, also, failed, lacks, gathers in map(as_list, as_list(reply)):
+    for job_id, dead, error, parent, parent_queue, policy, also, failed, *flags in map(as_list, as_list(reply)):
         parents = () if policy == b"id" else parents_in(queue, *map(text_or_none, (parent, parent_queue, also)))
         cause = text_of(error) if dead else None
         found[queue, text_of(job_id)] = Relatives(
-            bool(dead), is_cancellation(cause), is_withdrawal(cause), parents, bool(failed), bool(lacks), bool(gathers)
+            bool(dead), is_cancellation(cause), is_withdrawal(cause), parents, bool(failed), *map(bool, flags)
         )
     return found
 

@@ -6,12 +6,14 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from echomq.identity.text import counted
-from echomq.protocol.call import Arg, Call
+from echomq.protocol.call import Arg, Call, Plan
 from echomq.protocol.keys import check_queue, keys
 from echomq.protocol.replies import as_int
 from echomq.protocol.scanning import DELETE_STEP
 from echomq.protocol.verbs import admin
 from echomq.protocol.views import queue_view
+from echomq.protocol.views.relatives import Place
+from echomq.runtime.maintenance.withdrawn_flows import withdrawn_flow
 from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
 
@@ -23,7 +25,7 @@ _MAX_EMPTY_STEPS: Final = 100
 
 
 class Retention:
-    """Applies one queue's retention settings. Without settings, a pass costs one call."""
+    """Applies one queue's retention settings, or the default. With nothing to delete, a pass costs one call."""
 
     def __init__(self, queue: str, *, budget: int = DELETE_STEP) -> None:
         self._queue = check_queue(queue)
@@ -36,6 +38,8 @@ class Retention:
         self._chosen: Sequence[Arg] = ()
         self._purged = self._empty_steps = 0
         """The counts of the pass in progress."""
+        self._flow_jobs: dict[Place, bool] = {}
+        """The jobs of the flows that this pass has read, each with whether it may be deleted."""
         self._warned_at = 0
 
     async def warn_of_pile(self, conn: AsyncConnector) -> None:
@@ -43,9 +47,9 @@ class Retention:
         dead = await conn.run(Call("count dead", (keys(self._queue).dead,), (), as_int, command="ZCARD"))
         if dead < queue_view.MANY_DEAD:
             self._warned_at = 0
-        elif dead >= 2 * self._warned_at and (await conn.run(queue_view.queue(self._queue))).dead_pile_up:
+        elif dead >= 2 * self._warned_at and (pile := (await conn.run(queue_view.queue(self._queue))).dead_pile):
             self._warned_at = dead
-            log.warning("queue %s: %s", self._queue, queue_view.dead_warning(self._queue, dead))
+            log.warning("queue %s: %s", self._queue, queue_view.dead_warning(self._queue, pile))
 
     async def apply(self, conn: AsyncConnector, should_pause: Callable[[], bool] = lambda: False) -> int:
         """Run one pass, and return how many jobs this call purged. After a pause, the next call continues the pass."""
@@ -57,12 +61,13 @@ class Retention:
                 self._queue, after=after, budget=self._budget, chosen=chosen, spares_owed=self.spares_owed
             )
             had_spared = self.has_spared
-            purged, after, trimmed, self.has_spared, chosen = await conn.run(call)
+            purged, after, trimmed, self.has_spared, chosen, examined, in_flows = await conn.run(call)
+            purged += await conn.run(self._purge_in_flows(in_flows)) if in_flows else 0
             total += purged
             self._purged += purged
             if had_spared and not self.has_spared:
                 after = ""  # the scan may have passed jobs that are no longer spared
-            elif purged == trimmed == 0:
+            elif purged == trimmed == examined == 0:
                 self._empty_steps += 1
                 if not after:
                     break
@@ -72,4 +77,12 @@ class Retention:
         if self._purged:
             log.info("queue %s: deleted %s past the retention limit", self._queue, counted(self._purged, "dead job"))
         self._after, self._purged, self._empty_steps = after, 0, 0
+        self._flow_jobs = {}
         return total
+
+    def _purge_in_flows(self, ids: Sequence[str]) -> Plan[int]:
+        for job_id in ids:
+            if (self._queue, job_id) not in self._flow_jobs:
+                self._flow_jobs |= yield from withdrawn_flow((self._queue, job_id))
+        withdrawn = [job_id for job_id in ids if self._flow_jobs[self._queue, job_id]]
+        return (yield admin.purge_dead(self._queue, withdrawn)) if withdrawn else 0

@@ -167,6 +167,16 @@ def test_retried_child_in_another_queue_releases_its_retried_parent(scene: Scene
     assert scene.run(flows.failures(scene.queue, root.id)) == {}
 
 
+def test_retry_withdraws_the_notice_of_a_child_that_was_cancelled_after_its_death(scene: Scene, other: Scene) -> None:
+    child = node(other)
+    begun(scene, child, at=other)
+    die(other, child)
+    other.run(admin.cancel_job(other.queue, child.id, reason="by me"))
+    assert len(outbox(other)) == 1
+    other.run(admin.reprocess_job(other.queue, child.id))
+    assert outbox(other) == []
+
+
 # Malformed entries
 
 MALFORMED = [

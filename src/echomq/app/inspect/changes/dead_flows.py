@@ -30,9 +30,9 @@ class Revival:
     failed: set[Place]
     """The requested jobs that can be retried, and are not `withdrawn`."""
     refused: dict[Place, Place]
-    """The requested jobs that cannot be retried, because a job that they depend on was deleted.
+    """The requested jobs that cannot be retried, because of a deleted child or an own id that another job has taken.
 
-    Each maps to the deleted job's parent, which is either the requested job itself or one of its descendants.
+    Each maps to the job of its flow whose retry the server refuses for that reason.
     """
 
 
@@ -43,7 +43,7 @@ def revival(chosen: Collection[Place], scope: Scope) -> Plan[Revival]:
     jobs, asked = flows.jobs, set(chosen)
     dead = [place for place in chosen if place in jobs and jobs[place].dead]
     yield from flows.explore(dead)
-    hopeless = flows.hopeless()
+    hopeless = flows.hopeless() | flows.replaced()
     reached = {place for place in dead if place not in hopeless}
     frontier = set(reached)
     while frontier := {near for place in frontier for near in flows.near(place) if near not in hopeless} - reached:
@@ -64,6 +64,7 @@ class _Flows:
         self._scope = scope
         self._queues: list[str] | None = None
         self._children: dict[Place, list[Place]] = {}
+        self._climbed: set[Place] = set()
         self.jobs: dict[Place, Relatives] = {}
 
     def read(self, places: Iterable[Place]) -> Plan[None]:
@@ -85,11 +86,16 @@ class _Flows:
         """Read all jobs that must be retried along with the `start` jobs, one generation at a time."""
         seen, frontier = set(start), set(start)
         while frontier := {place for place in frontier if not self.jobs[place].lacks_a_child}:
-            above = (parent for place in frontier for parent in self.jobs[place].parents)
-            yield from self.read(parent for parent in above if parent[0].startswith(self._scope[0]))
+            yield from self._read_ancestors(frontier)
             yield from self._read_children([place for place in frontier if self.jobs[place].has_failed_children])
             frontier = {near for place in frontier for near in self.near(place)} - seen
             seen |= frontier
+
+    def _read_ancestors(self, places: set[Place]) -> Plan[None]:
+        """Read up to the flow's last job, even past cancelled parents, since that job has the flow's own id."""
+        while places := {up for place in places & self.jobs.keys() for up in self.jobs[place].parents} - self._climbed:
+            self._climbed |= places
+            yield from self.read(place for place in places if place[0].startswith(self._scope[0]))
 
     def _read_children(self, parents: Sequence[Place]) -> Plan[None]:
         """Find and read the failed children of these parents.
@@ -143,6 +149,18 @@ class _Flows:
         while frontier := {place for relative in frontier for place in linked_to.get(relative, ())} - found:
             found |= frontier
         return found & places
+
+    def replaced(self) -> dict[Place, Place]:
+        """Map each job whose own id another job has taken, and its descendants, to that job."""
+        found = {place: place for place, job in self.jobs.items() if job.replaced}
+        while below := {
+            place: found[parent]
+            for place, job in self.jobs.items()
+            for parent in job.parents
+            if parent in found and place not in found
+        }:
+            found |= below
+        return found
 
     def hopeless(self) -> dict[Place, Place]:
         """Find the jobs that would wait forever if retried, because a job that they depend on was deleted.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import Final
 
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.verbs import admin
@@ -12,9 +13,15 @@ from echomq.protocol.views import job_walk, queue_view
 from echomq.protocol.views.job_view import Cut
 from echomq.protocol.views.queue_view import QueueSettings, QueueView
 
+DEFAULT_RETENTION: Final = {"keep_dead_for_ms": None, "keep_cancelled_for_ms": queue_view.KEEP_WITHDRAWN_MS}
+"""The changes that `keep_dead_for="default"` stands for."""
+
 
 def change_settings(queue: str, changes: Mapping[str, int | None]) -> Plan[None]:
-    """Set fields of `QueueSettings`; None lifts a limit. If one is invalid, none is changed."""
+    """Set fields of `QueueSettings`; None lifts a limit. If one is invalid, none is changed.
+
+    A change of either limit on dead jobs replaces their default, unless `keep_cancelled_for_ms` is given too.
+    """
     calls: list[Call[None]] = []
     if "ceiling" in changes:
         calls.append(admin.set_ceiling(queue, changes["ceiling"]))
@@ -25,7 +32,10 @@ def change_settings(queue: str, changes: Mapping[str, int | None]) -> Plan[None]
     if "keep_dead" in changes or "keep_dead_for_ms" in changes:
         seen: QueueView = yield queue_view.queue(queue)
         new = replace(seen.settings, **changes)
-        calls.append(admin.set_retention(queue, dead_max=new.keep_dead, dead_age_ms=new.keep_dead_for_ms))
+        default = "keep_cancelled_for_ms" in changes
+        calls.append(
+            admin.set_retention(queue, dead_max=new.keep_dead, dead_age_ms=new.keep_dead_for_ms, default=default)
+        )
     yield from calls
 
 

@@ -7,9 +7,9 @@
 --   `dedup`, the deduplication key, with its span `dedup_ms` and its `dedup_way` (dedup_debounce_throttle.lua);
 --   or `own_id` instead of a deduplication key; `receipt` and `receipt_since` (receipts.lua)
 -- returns 1; 2 if the job has no run-at time but its deduplication key delays it; 0 if the id has a row or a stored
---   result; the id of the job that holds the deduplication key or the own id; {one of these replies, function name in
---   JSON} if a job of a different function held the key or the own id; ERR due, EMQKIND. With `receipt` also: the id
---   in an existing receipt; {1 or 2, function name or '', the job's new id} if another job had taken its id
+--   result; the id of the job that holds the deduplication key or the own id; {that id, function name in
+--   JSON} if a job of a different function holds the own id; ERR due, EMQKIND. With `receipt` also: the id in an
+--   existing receipt; {1 or 2, '', the job's new id} if another job had taken its id
 -- @include check_job_id
 -- @include id_is_taken
 local options = {}
@@ -39,8 +39,8 @@ if options.receipt then
   on_added = write_receipt
 end
 if is_taken then return 0 end
-local added, scheduled, sharer = admit_job(id, ARGV[2], options, due)
+local added, scheduled, other = admit_job(id, ARGV[2], options, due)
 local answer = scheduled and not due and 2 or added
 if added == 1 and on_added then on_added(id, options) end
-if added == 1 and id ~= ARGV[1] then return { answer, sharer or '', id } end
-return sharer and { answer, sharer } or answer
+if added == 1 and id ~= ARGV[1] then return { answer, '', id } end
+return other and { answer, other } or answer

@@ -20,6 +20,7 @@ if wrong or #ARGV > 3000 then return wrong or arity_error('admit_many') end
 -- @include lane_names
 -- @include caught_error
 -- @include wake
+-- @include other_function
 for i = 1, #ARGV, 3 do
   local refused = check_job_id(ARGV[i])
   if refused then return refused end
@@ -46,9 +47,9 @@ local function new_kind(text)
 end
 
 -- Give the deduplication key to the job and return true, unless the key is in use.
-local function take_free_key(id, key, window)
-  local name = base .. 'de:' .. key
-  if redis.call('EXISTS', name, base .. 'last:' .. key) > 0 then return false end
+local function take_free_key(id, key, window, payload)
+  local name, named = base .. 'de:' .. key, named_key(key, payload)
+  if redis.call('EXISTS', name, base .. 'last:' .. key, base .. 'de:' .. named, base .. 'last:' .. named) > 0 then return false end
   if window then redis.call('SET', name, id, 'PX', window) else redis.call('SET', name, id) end
   return true
 end
@@ -70,7 +71,7 @@ for i = 1, #ARGV, 3 do
     answer = kind.err
   elseif seen[id] or (any_taken and id_is_taken(id)) then
     answer = 0
-  elseif key and not take_free_key(id, key, kind.options.dedup_ms) then
+  elseif key and not take_free_key(id, key, kind.options.dedup_ms, ARGV[i + 1]) then
     contested[#contested + 1] = { place = #answers + 1, id = id, payload = ARGV[i + 1], key = key, text = text }
   else
     local lane = kind.lane
@@ -110,8 +111,8 @@ if #contested > 0 then
     local options = cjson.decode(job.text)
     options.dedup = job.key
     local due = due_of(options)
-    local added, scheduled, sharer = admit_job(job.id, job.payload, options, due)
-    return { added == 1 and scheduled and 2 or added, sharer or nil }
+    local added, scheduled = admit_job(job.id, job.payload, options, due)
+    return { added == 1 and scheduled and 2 or added }
   end
   for _, job in ipairs(contested) do
     local sound, answer = pcall(admit_contested, job)

@@ -4,6 +4,16 @@
 -- To delete a job instead, see remove.lua.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> reason
--- returns buried: the job is now dead; dead: it was already dead, and is unchanged; requested; -1 no row
+-- returns buried: the job is now dead as cancelled, also if it had failed; dead: it was cancelled or had expired
+--   before, and is unchanged; requested; -1 no row
 -- @include cancel_or_request
-return cancel_or_request(ARGV[1], ARGV[2])
+local id, reason = ARGV[1], ARGV[2]
+local outcome = cancel_or_request(id, reason)
+if outcome ~= 'dead' then return outcome end
+local last_error = redis.call('HGET', KEYS[1], 'last_error') or ''
+if string.find(last_error, '^cancelled') or string.find(last_error, '^expired: ') then return outcome end
+-- The failure has been counted and announced, so the counters, its callback and its parent stay as they are.
+redis.call('HSET', KEYS[1], 'last_error', reason .. ', after ' .. last_error, 'cancel', reason)
+best_effort('ZREM', base .. 'metrics:died', id)
+best_effort('ZADD', base .. 'withdrawn', now, id)
+return 'buried'

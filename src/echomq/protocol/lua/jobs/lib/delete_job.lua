@@ -11,7 +11,10 @@ local function delete_job(id, reason)
   local stored = read_row(id, 'dedup', 'group', 'state')
   local dedup, group, state = unpack(stored or {})
   if state == 'awaiting_children' then best_effort('ZREM', base .. 'flow:parents', id) end
-  if state == 'dead' then best_effort('ZREM', base .. 'metrics:died', id) end
+  if state == 'dead' then
+    best_effort('ZREM', base .. 'metrics:died', id)
+    best_effort('ZREM', base .. 'withdrawn', id)
+  end
   if dedup == '' then
     -- @include own_id
     release_own_id(id, '0')

@@ -26,7 +26,8 @@ local function is_another_job(id, options)
   return not string.find(row[1] or '', string.sub(options.receipt, #id + 2), 1, true)
 end
 
-local function write_receipt(id, options)
-  local ttl = math.min(math.max(proof_ms(id, options), RECEIPT_MS), LONGEST_RECEIPT_MS)
+-- For a duplicate, `id` is the holder's. Keys drop sends in great numbers, so those receipts are kept only briefly.
+local function write_receipt(id, options, is_brief)
+  local ttl = math.min(math.max(is_brief and 0 or proof_ms(id, options), RECEIPT_MS), LONGEST_RECEIPT_MS)
   redis.call('SET', receipt_key(options), id, 'PX', ttl)
 end

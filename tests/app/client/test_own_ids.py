@@ -1,0 +1,192 @@
+"""A cancelled or expired job gives up its own id, and a send under the own id of another function's job raises."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from datetime import UTC, datetime
+
+import pytest
+from sqlalchemy import create_engine, text
+from sqlalchemy.orm import Session
+
+from echomq import Discard, EchoMQ, JobCancelled, State, chain, jobs, mint
+from echomq.errors import EchoMQError, InvalidInputError, StateError
+from echomq.outbox import Outbox
+from echomq.protocol.keys import keys
+from support.apps import burst
+from support.ways_to_send import WAYS
+
+LONG_AGO = datetime(2020, 1, 1, tzinfo=UTC)
+
+
+@pytest.fixture
+def ran():
+    return []
+
+
+@pytest.fixture
+def remind(mq, ran):
+    @mq.job(name="remind")
+    def remind(word: str = "", dies: bool = False) -> None:
+        if dies:
+            raise Discard("no address")
+        ran.extend(word.split())
+
+    return remind
+
+
+@pytest.fixture
+def booked(remind):
+    return remind.options(own_id="booking-17")
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_cancelled_job_gives_up_its_own_id_and_cannot_be_retried(mq, remind, booked, ran, way):
+    old = booked.enqueue("old")
+    assert WAYS[way](mq, booked.s("duplicate"), remind.s()).id == old.id
+    old.cancel()
+    new = WAYS[way](mq, booked.s("new"), remind.s())
+    assert (new.duplicate, mq.find("booking-17").id) == (False, new.id)
+    burst(mq)
+    with pytest.raises(StateError, match=f"{new.id} has taken its own id"):
+        old.retry()
+    old.remove()
+    assert (ran, mq.find("booking-17").id) == (["new"], new.id)
+
+
+def test_cancelled_job_can_be_retried_while_no_job_has_taken_its_own_id(mq, booked, ran):
+    old = booked.enqueue("old")
+    old.cancel()
+    assert (old.retry(), booked.enqueue("duplicate").id) == (True, old.id)
+    burst(mq)
+    assert ran == ["old"]
+
+
+@pytest.mark.parametrize("is_dead", [False, True])
+def test_expired_job_gives_up_its_own_id(mq, booked, ran, is_dead):
+    old = booked.options(expires=1).at(LONG_AGO).enqueue("old")
+    if is_dead:
+        burst(mq)
+    assert not booked.enqueue("new").duplicate
+    burst(mq)
+    assert (ran, old.info().error[:9]) == (["new"], "expired: ")
+
+
+def test_expired_job_that_has_lost_its_own_id_is_not_revived_by_rescheduling(mq, booked, ran):
+    old = booked.options(expires=1).at(LONG_AGO).enqueue("old")
+    booked.enqueue("new")
+    assert old.reschedule(datetime.now(UTC))
+    burst(mq)
+    assert (ran, old.state()) == (["new"], State.DEAD)
+
+
+def test_running_job_gives_up_its_own_id_once_it_is_asked_to_stop(mq, queue, booked):
+    old = booked.enqueue()
+    mq.run(jobs.claim(queue))
+    assert booked.enqueue().duplicate
+    old.cancel()
+    assert not booked.enqueue().duplicate
+
+
+@pytest.mark.parametrize("eager", [False, True])
+def test_failed_job_keeps_its_own_id_until_it_is_cancelled(mq, booked, eager):
+    with mq.eager() if eager else nullcontext():
+        failed = booked.enqueue(dies=True)
+        mq.drain_blocking() if eager else burst(mq)
+        assert booked.enqueue().id == failed.id
+        failed.cancel("booked anew")
+        with pytest.raises(JobCancelled, match="booked anew, after discarded: no address"):
+            failed.get(0)
+        assert not booked.enqueue().duplicate
+
+
+@pytest.mark.parametrize("cancelled", ["first", "all"])
+def test_no_job_of_a_replaced_flow_can_be_retried(mq, remind, booked, ran, cancelled):
+    old = chain(remind.s("first"), remind.s("second"), booked.s("third")).enqueue()
+    (second,) = old.children
+    (first,) = second.children
+    for part in [first] if cancelled == "first" else [old, second, first]:
+        part.job.cancel()
+    assert not booked.enqueue("new").duplicate
+    for part in (first, second, old):
+        with pytest.raises(StateError, match="has taken its own id"):
+            part.job.retry()
+    mq.inspect.jobs(state="dead", error="cancelled").retry()
+    burst(mq)
+    assert ran == ["new"]
+
+
+def test_repeated_send_of_a_cancelled_job_under_its_minted_id_adds_nothing(booked):
+    call = booked.options(id=mint()).s()
+    call.enqueue().cancel()
+    assert call.enqueue().duplicate
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("holder", ["waiting", "completed", "eager"])
+def test_send_under_the_own_id_of_another_functions_job_raises(mq, remind, booked, way, holder):
+    invoice = mq.job(name="invoice")(lambda: None)
+    with mq.eager() if holder == "eager" else nullcontext():
+        job = booked.enqueue()
+        if holder == "completed":
+            burst(mq)
+        with pytest.raises(EchoMQError, match=f"own_id 'booking-17' belongs to {job.id}, a job of 'remind'"):
+            WAYS[way](mq, invoice.options(own_id="booking-17").s(), remind.s())
+
+
+def test_another_function_can_take_the_own_id_of_a_cancelled_job(mq, booked):
+    invoice = mq.job(name="invoice")(lambda: None).options(own_id="booking-17")
+    booked.enqueue().cancel()
+    invoice.enqueue()
+    with pytest.raises(InvalidInputError, match="a job of 'invoice'"):
+        booked.enqueue()
+
+
+@pytest.mark.parametrize("name", ["notify", "src.remind"])
+def test_alias_or_src_in_front_is_the_same_function(server, queue, booked, name):
+    with EchoMQ(server.url, default_queue=queue) as renamed:
+        notify = renamed.job(name=name, aliases=["remind"] if name == "notify" else [])(lambda: None)
+        assert booked.enqueue().id == notify.options(own_id="booking-17").enqueue().id
+
+
+@pytest.fixture
+def outbox(mq, tmp_path):
+    engine = create_engine(f"sqlite:///{tmp_path / 'db'}")
+    outbox = Outbox(mq, engine)
+    outbox.create_tables()
+    yield outbox, engine
+    engine.dispose()
+
+
+def committed(outbox, engine, call):
+    """Send a call through the outbox, and return its row."""
+    with Session(engine) as session, session.begin():
+        outbox.add(session, call)
+        session.flush()
+        return dict(session.execute(text("select * from echomq_outbox")).mappings().one())
+
+
+@pytest.mark.parametrize("option", ["own_id", "dedup"])
+@pytest.mark.parametrize("shape", ["job", "duplicate", "duplicate flow"])
+def test_outbox_row_that_is_sent_again_revives_nothing(mq, queue, remind, outbox, ran, option, shape):
+    call = remind.options(**{option: "booking-17"}).s("old")
+    holder = None if shape == "job" else call.enqueue()
+    row = committed(*outbox, chain(remind.s("child"), call) if shape == "duplicate flow" else call)
+    (holder or mq.handle(row["id"])).cancel()
+    with outbox[1].begin() as connection:
+        connection.execute(text("insert into echomq_outbox values (:id, :call, :added_at)"), row)
+    assert outbox[0].flush() == 1
+    burst(mq)
+    assert ran == []
+    (receipt,) = mq.connection().execute("KEYS", keys(queue).base + "receipt:*")
+    assert (mq.connection().execute("TTL", receipt) > 3_600) == (option == "own_id" and shape != "job")
+
+
+def test_outbox_row_with_another_functions_own_id_stays_until_the_id_is_free(mq, booked, outbox, ran, caplog):
+    holder = mq.job(name="invoice")(lambda: None).options(own_id="booking-17").enqueue()
+    committed(*outbox, booked.s("kept"))
+    assert (outbox[0].flush(), "a job of 'invoice'" in caplog.text) == (0, True)
+    holder.cancel()
+    assert outbox[0].flush() == 1
+    burst(mq)
+    assert ran == ["kept"]
