@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from echomq.conformance.invariants import ExecuteAll
+from echomq.protocol.errors import stems_from_withdrawal
 from support.statemachine.model import Span
 from support.statemachine.model_admin import AdminModel
 
@@ -23,6 +24,7 @@ _READERS = {
     "flow:outbox": "LRANGE",
     "flow:rejected": "LRANGE",
     "flow:parents": "ZRANGE",
+    "withdrawn": "ZRANGE",
     "limiter": "GET",
     "turn:lane": "GET",
 }
@@ -51,7 +53,7 @@ def shelf(base: str, keys: Iterable[bytes], execute_all: ExecuteAll) -> dict[str
         words += [(reader, base + name, *((0, -1) if reader.endswith("RANGE") else ())), ("PEXPIRETIME", base + name)]
     replies = execute_all(words)
     return {
-        name: (_hashed(value) if isinstance(value, dict) else value, ends)
+        name: (_hashed(value) if isinstance(value, dict) else sorted(value) if name == "withdrawn" else value, ends)
         for name, value, ends in zip(names, replies[::2], replies[1::2], strict=True)
     }
 
@@ -70,6 +72,8 @@ def expected(model: AdminModel) -> dict[str, Any]:
     out["gweight"] = {group: b"%d" % weight for group, weight in model.weights.items()}
     out |= {"flow:outbox": model.outbox, "flow:rejected": model.rejected, "meta": model.meta()}
     out["flow:parents"] = sorted(each.encode() for each, row in model.rows.items() if row.state == "awaiting_children")
+    errors = {each: (model.rows[each].last_error or b"").decode(errors="replace") for each in model.dead}
+    out["withdrawn"] = sorted(each.encode() for each, error in errors.items() if stems_from_withdrawal(error))
     if model.lane_turn:
         out["turn:lane"] = "{} {}".format(*model.lane_turn).encode()
     if model.spent:

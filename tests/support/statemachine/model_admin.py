@@ -23,6 +23,7 @@ class AdminModel(FlowModel):
     """When the open rate window ends. None with `spent` above 0 means that another client left it without a TTL."""
     dead_max: int | None = None
     dead_age_ms: int | None = None
+    dead_forever: int | None = None
     locks: set[str] = field(default_factory=set)
     rejected: list[bytes] = field(default_factory=list)
 
@@ -37,6 +38,7 @@ class AdminModel(FlowModel):
             "period_ms": self.rate and self.rate[1],
             "dead_max": self.dead_max,
             "dead_age_ms": self.dead_age_ms,
+            "dead_forever": self.dead_forever,
         }
         return {name: b"%d" % value for name, value in values.items() if value is not None}
 

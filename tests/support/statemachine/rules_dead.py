@@ -28,6 +28,7 @@ class DeadRules(ModelMachine):
         def foresee() -> None:
             model.setting("dead_max", most)
             model.setting("dead_age_ms", age_ms)
+            model.setting("dead_forever", 1 if most is None and age_ms is None else None)
 
         self.step(admin.set_retention(self.queue, dead_max=most, dead_age_ms=age_ms), foresee)
         after = ""
