@@ -254,8 +254,7 @@ class _Batch:
         for part, ids, payloads in self._parts([*options]):
             call = admit_many(queue, ids, payloads, [options[at] for at in part])
             for at in part:
-                if self._sends[at].options.dedup:
-                    self._sends[at].options.record_for_tests(self._ids[at])
+                self._sends[at].options.record_for_tests(self._ids[at])
             self._calls.append((part, call))
 
     def _parts(self, indexes: list[int]) -> Iterator[tuple[list[int], list[str], list[bytes]]]:
