@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from pydantic import BaseModel
 
 from echomq import EchoMQ, current_job
 from support.apps import burst
@@ -41,6 +42,28 @@ def test_codec_encoded_items_are_hidden_unless_decode_is_enabled(server, queue) 
         path = page_of_a_dead_job(mq, ["card-4111"])
         assert "(encoded)" in show(mq, path).text
         assert '["card-4111"]' in show(mq, path, decode=True).text
+
+
+class Card(BaseModel):
+    number: str
+    holder: str = ""
+
+
+@pytest.mark.parametrize("fails", [False, True], ids=["result", "items"])
+def test_codec_encoded_models_with_unset_fields_are_hidden_unless_decode_is_enabled(server, queue, fails) -> None:
+    with EchoMQ(server.url, default_queue=queue, codec=Reversing()) as mq:
+
+        @mq.job(max_attempts=1)
+        def cards() -> Iterator[Card]:
+            yield Card(number="card-4111")
+            if fails:
+                raise OSError
+
+        path = f"job?id={cards.enqueue().id}"
+        burst(mq)
+        hidden = show(mq, path)
+        assert ("(encoded)" in hidden.text, '"card-4111", "holder"' in hidden.text) == (True, False)
+        assert '[{"number": "card-4111", "holder": ""}]' in show(mq, path, decode=True).text
 
 
 def test_large_stream_shows_only_its_first_items(server, queue) -> None:

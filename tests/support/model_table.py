@@ -60,11 +60,10 @@ class Refused(NamedTuple):
     ways: tuple[str, ...] | None = None
 
 
-class Warned(NamedTuple):
-    """The value arrives, and one warning matches this pattern. `ways` limits the warning to some ways to send."""
+class Lossy(NamedTuple):
+    """An argument or a signal is refused, with a reason that matches this pattern. Finished work is stored anyway."""
 
-    warning: str
-    ways: tuple[str, ...] | None = None
+    reason: str
 
 
 class Limit(NamedTuple):
@@ -79,12 +78,10 @@ class Row(NamedTuple):
 
     value: Any
     annotation: Any
-    outcome: Refused | Warned | Limit | None
+    outcome: Refused | Lossy | Limit | None
 
 
 ROWS: dict[str, Row] = {}
-KEEP_UNSET = ("argument", "step", "signal")
-"""The ways in which `model_fields_set` arrives."""
 
 NOT_READ_BACK = Refused("validators must accept what its serializers write, and not change it")
 NAN = Refused("it holds a NaN or an infinity")
@@ -93,7 +90,7 @@ BERLIN = NOW.replace(tzinfo=ZoneInfo("Europe/Berlin"))
 ZONE = "A datetime keeps its offset but loses its zone"
 
 
-def row(name: str, value: Any, outcome: Refused | Warned | Limit | None = None, annotation: Any = None) -> None:
+def row(name: str, value: Any, outcome: Refused | Lossy | Limit | None = None, annotation: Any = None) -> None:
     assert name not in ROWS
     ROWS[name] = Row(value, annotation or type(value), outcome)
 
@@ -244,8 +241,8 @@ class Identified(BaseModel):
         return self.id
 
 
-def excluded(name: str) -> Warned:
-    return Warned(f"{name} is excluded and gets its default, so remove exclude=True")
+def excluded(name: str) -> Lossy:
+    return Lossy(f"{name} is excluded and gets its default, so remove exclude=True")
 
 
 changed_in_place = model(list[int], Field([], min_length=1))()
@@ -295,7 +292,7 @@ if PYDANTIC >= (2, 10):
 if PYDANTIC >= (2, 12):
     optional = model(str | None, Field(None, exclude_if=lambda value: value in (None, SECRET)))
     row("exclude_if", optional())
-    row("exclude_if, explicit None", optional(my_value=None), Warned("my_value is dropped from model_fie", KEEP_UNSET))
+    row("exclude_if, explicit None", optional(my_value=None))
     row("exclude_if, other value", optional(my_value=SECRET), Refused("my_value is excluded"))
 
 # Aliases
@@ -319,11 +316,9 @@ row("alias", model(int, Field(alias="v"))(v=1))
 row("serialization_alias", Outgoing(user_id=1))
 row("serialization_alias with a default", optional_outgoing(my_value=1))
 row("serialization_alias, unset", optional_outgoing())
-row(
-    "serialization_alias, explicit default",
-    optional_outgoing(my_value=None),
-    Warned("Model.my_value is dropped from model_fields_set, so make the model serialise it", KEEP_UNSET),
-)
+row("serialization_alias, explicit default", optional_outgoing(my_value=None))
+listed_outgoing = model(list[int], Field(default_factory=list, serialization_alias="v"))
+row("serialization_alias, explicit empty list", listed_outgoing(my_value=[]))
 row("validation_alias", model(int, Field(validation_alias="v"))(v=1))
 row("validation_alias with a default", model(int, Field(0, validation_alias="v"))(v=1))
 row("two aliases", model(int, Field(validation_alias="in", serialization_alias="out"))(**{"in": 1}))
@@ -346,12 +341,12 @@ row(
 row(
     "one-way alias, extra=allow",
     model(int, alias_generator=output_camel, extra="allow")(my_value=1, more=2),
-    Warned("Model gains extra fields", ways=("result", "item")),
+    Limit("the alias arrives as an extra field", lambda got: (got.my_value, got.more) == (1, 2)),
 )
 row(
     "one-way alias, extra=allow, unset",
     model(int, 0, alias_generator=output_camel, extra="allow")(),
-    Warned("Model gains extra fields"),
+    Lossy("Model gains extra fields"),
 )
 if PYDANTIC >= (2, 11):
     by_name = model(int, Field(alias="v"), validate_by_alias=False, validate_by_name=True)
@@ -475,11 +470,7 @@ row(
 row("model_serializer", FromText(id=1))
 row("model_serializer without its inverse", AsText(id=1), NOT_READ_BACK)
 row("model_serializer that omits None", Compact())
-row(
-    "model_serializer that omits an explicit None",
-    Compact(note=None),
-    Warned("Compact.note is dropped from", KEEP_UNSET),
-)
+row("model_serializer that omits an explicit None", Compact(note=None))
 row("SerializeAsAny", model(pydantic.SerializeAsAny[Cat])(my_value=Kitten()), Refused("a Kitten arrives as a Cat"))
 
 # Configuration
@@ -541,8 +532,8 @@ class Audio:
     samples: np.ndarray
 
 
-def widened(dtype: str, where: str = "it") -> Warned:
-    return Warned(
+def widened(dtype: str, where: str = "it") -> Lossy:
+    return Lossy(
         rf"{where} holds an array of {dtype} that becomes \w+64, so specify the dtype, as in NDArray\[np.{dtype}"
     )
 
@@ -555,13 +546,14 @@ def array_model(read: Callable[[Any], Any]) -> Any:
 for dtype in ("bool", "int64", "float64"):
     row(f"array of {dtype}", np.ones((2, 2), dtype))
 for dtype in ("int16", "uint8", "uint64", "float16", "float32"):
-    row(f"array of {dtype}", np.ones(3, dtype), widened(dtype))
+    row(f"array of {dtype}", np.ones(3, dtype))
     row(f"array of {dtype}, named", np.ones(3, dtype), None, NDArray[np.dtype(dtype).type])
-row("array of one number", np.ones(1, "int16"), widened("int16"))
-row("empty array", np.ones(0, "int64"), widened("int64"))
-row("array of an abstract dtype", np.ones(3, "float32"), widened("float32"), NDArray[np.floating])
-row("array in a dict", {SECRET.upper(): [np.ones(3, "int16")]}, widened("int16"), dict[str, list[np.ndarray]])
-row("array in a dataclass", Audio(np.ones(3, "int16")), widened("int16", "Audio.samples"))
+row("array of one number", np.ones(1, "int16"))
+row("array without dimensions", np.ones((), "int16"), widened("int16"))
+row("empty array", np.ones(0, "int64"))
+row("array of an abstract dtype", np.ones(3, "float32"), None, NDArray[np.floating])
+row("array in a dict", {SECRET.upper(): [np.ones(3, "int16")]}, None, dict[str, list[np.ndarray]])
+row("array in a dataclass", Audio(np.ones(3, "int16")))
 row(
     "array in a model",
     array_model(lambda got: np.asarray(got))(my_value=np.ones(1, "int16")),

@@ -8,7 +8,7 @@ import msgspec
 
 from echomq.app.inspect.arguments import ValueWriter
 from echomq.app.inspect.jobs import JobInfo
-from echomq.app.payload.return_values import CODED, ReturnValue
+from echomq.app.payload.return_values import ReturnValue, is_coded
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import job_link
@@ -40,7 +40,7 @@ def result(visit: Visit, stored: Field) -> str:
 
 def yielded(visit: Visit, stored: list[bytes]) -> str:
     """Format the items that a job has yielded so far. They are passed to the mask as one list named "result"."""
-    if not visit.decode and any(chunk.startswith(CODED) for chunk in stored):
+    if not visit.decode and any(map(is_coded, stored)):
         return "(encoded)"
     lists = map(ReturnValue("", None, visit.mq.codecs, 0).plain, stored)
     items = [item for chunk in lists if isinstance(chunk, list) for item in cast("list[object]", chunk)]

@@ -163,37 +163,6 @@ def test_stream_continues_without_repeats_when_the_job_resumes(server) -> None:
         assert [*items] == ["done"]
 
 
-def saves_and_yields(saves: int) -> Iterator[int]:
-    for name in ("first", "second"):
-        cursor = running().cursor(name, 0)
-        for number in range(saves):
-            yield number
-            cursor.save(number)
-
-
-async def asaves_and_yields(saves: int) -> AsyncIterator[int]:
-    cursor = await running().acursor("rows", 0)
-    for number in range(saves):
-        yield number
-        await cursor.asave(number)
-
-
-def saves_and_returns(saves: int) -> int:
-    return sum(saves_and_yields(saves))
-
-
-@pytest.mark.parametrize(
-    ("function", "saves", "warnings"),
-    [(saves_and_yields, 1, 0), (saves_and_yields, 2, 1), (asaves_and_yields, 3, 1), (saves_and_returns, 3, 0)],
-)
-def test_a_generator_that_saves_a_cursor_twice_is_warned_once(mq: EchoMQ, queue, caplog, function, saves, warnings):
-    export = mq.job(name=queue)(function)
-    jobs = [export.enqueue(saves), export.enqueue(saves)]
-    burst(mq)
-    assert all(job.state() is State.COMPLETED for job in jobs)
-    assert caplog.text.count(f"job {queue} yields and advances a cursor") == warnings
-
-
 @pytest.mark.parametrize("function", [lines, alines])
 def test_generator_job_can_be_streamed_in_eager_mode(function: Any) -> None:
     mq = EchoMQ()

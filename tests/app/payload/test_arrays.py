@@ -12,11 +12,13 @@ import pytest
 from numpy.typing import NDArray
 
 from echomq import EchoMQ, chain, current_job, previous
-from echomq.errors import JobDefinitionError, ResultError, SerializationError
+from echomq.app.payload.signature import Arguments
+from echomq.errors import EnvelopeError, JobDefinitionError, ResultError, SerializationError
 from support.apps import burst
 
 Vectors = NDArray[np.float32]
 MATRIX = np.array([[0.1, 2], [3, 4]], np.float32)
+PIXELS = np.array([255, 0], np.uint8)
 
 
 @dataclass
@@ -50,9 +52,13 @@ def as_argument(annotation, value):
         (list, MATRIX, MATRIX.tolist()),
         (list[list[float]], MATRIX, MATRIX.tolist()),
         (dict, {"a": np.array([True])}, {"a": [True]}),
-        (np.ndarray, MATRIX, MATRIX.astype(float)),
+        (np.ndarray, MATRIX, MATRIX),
         (NDArray, np.arange(3), np.arange(3)),
-        (NDArray[np.floating], MATRIX, MATRIX.astype(float)),
+        (NDArray[np.floating], MATRIX, MATRIX),
+        (NDArray[np.float64], MATRIX, MATRIX.astype(float)),
+        (tuple[np.ndarray, Any, np.ndarray], (PIXELS, PIXELS, MATRIX), (PIXELS, [255, 0], MATRIX)),
+        (tuple[int, np.ndarray], (2**70, PIXELS), (2**70, PIXELS)),
+        (dict[int, np.ndarray], {1: PIXELS}, {1: PIXELS}),
         (Vectors, MATRIX, MATRIX),
         (Vectors, np.array([[0.1, 2], [3, 4]]), MATRIX),
         (Vectors, [[0.1, 2], [3, 4]], MATRIX),
@@ -88,6 +94,17 @@ def test_array_that_cannot_round_trip_is_rejected(through, annotation, value, wh
         through(annotation, value)
 
 
+@dataclass
+class Image:
+    pixels: np.ndarray
+
+
+def test_argument_is_refused_where_its_dtype_cannot_be_restored():
+    assert as_argument(Image | Embedding, Image(np.arange(2))).pixels.dtype == np.int64
+    with pytest.raises(SerializationError, match=r"Image.pixels holds an array of uint8 .* NDArray\[np.uint8\]"):
+        as_argument(Image | Embedding, Image(PIXELS))
+
+
 def test_the_decorator_refuses_an_array_of_text():
     with pytest.raises(JobDefinitionError, match="real numbers"):
         as_argument(NDArray[np.str_], None)
@@ -98,6 +115,7 @@ def test_the_decorator_refuses_an_array_of_text():
     ("annotation", "value", "expected"),
     [
         (Vectors, MATRIX, list(MATRIX)),
+        (np.ndarray, MATRIX, list(MATRIX)),
         (list[Vectors], MATRIX, list(MATRIX)),
         (list[list[float]], MATRIX, MATRIX.tolist()),
         (Any, MATRIX, MATRIX.tolist()),
@@ -133,6 +151,31 @@ def test_arrays_pass_through_flows_steps_streams_and_test_assertions(server):
             mq.assert_enqueued(double.s(MATRIX + 1))
         mq.drain_blocking(raise_errors=True)
         assert repr(list(job.job.stream(timeout=0))) == repr(list(MATRIX * 4))
+
+
+@pytest.mark.parametrize("annotation", [np.ndarray, NDArray[np.uint8], Any])
+def test_dtype_reaches_an_open_annotation_whatever_the_sender_has_annotated(mq, server, annotation):
+    load = mq.job(name="load")(annotated(lambda: PIXELS, return_=annotation))
+    name_dtype = mq.job(name="name_dtype")(annotated(lambda pixels: pixels.dtype.name, pixels=np.ndarray))
+    with EchoMQ(server.url) as sender:
+        remote = sender.remote("name_dtype", queue=name_dtype.queue)(annotated(lambda pixels: None, pixels=annotation))
+        jobs = [remote.enqueue(pixels=PIXELS), chain(load.s(), name_dtype.s(previous())).enqueue()]
+        burst(mq)
+        assert [job.get(0) for job in jobs] == ["uint8"] * 2
+
+
+@pytest.mark.parametrize("name", ["object", "str", "complex64", "datetime64", "U99999999", "(9,)f4", ""])
+def test_stored_dtype_must_be_one_of_real_numbers(name):
+    arguments = Arguments("takes", annotated(lambda x: None, x=np.ndarray))
+    with pytest.raises(EnvelopeError, match="a dtype that is not one of real numbers"):
+        arguments.decode_arguments([[1, 2]], {}, [((0,), [f"dtype:{name}"])])
+
+
+def test_stored_dtype_is_ignored_unless_its_path_leads_to_a_list():
+    arguments = Arguments("takes", annotated(lambda x: None, x=np.ndarray))
+    unset = [(path, ["dtype:uint8"]) for path in [(), (1,), (0, "key"), (0, 0), ("x",)]]
+    (array,), _ = arguments.decode_arguments([[1, 2]], {}, [*unset, ((0,), [])])
+    assert array.dtype == np.int64
 
 
 def test_other_values_are_stored_while_numpy_is_being_imported(monkeypatch):

@@ -1,24 +1,19 @@
-"""A subclass of `dict` or `list` that shows other items than it stores is sent as it is stored, with one warning."""
+"""A value that would arrive with other items than it shows, or without an excluded field, is refused.
 
-import signal
+`test_model_table.py` has the other losses of models and arrays.
+"""
+
 from collections import Counter, OrderedDict, defaultdict, namedtuple
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Any
 
 import pytest
+from pydantic import BaseModel, Field
+from werkzeug.datastructures import MultiDict
 
-from echomq import EchoMQ, Signal, chain, current_job
-from echomq.errors import SerializationError
+from echomq import Signal, chain, current_job
+from echomq.errors import EchoMQError, InvalidInputError, SerializationError
 from support.apps import burst
-from support.subprocesses import starting
-
-
-class Form(dict):
-    """Stores a list for each key, and shows its last value, like Django's `QueryDict`."""
-
-    def items(self):
-        return [(key, values[-1]) for key, values in super().items()]
 
 
 class Messages(list):
@@ -26,6 +21,16 @@ class Messages(list):
 
     def __iter__(self):
         return iter(["secret"])
+
+    def __eq__(self, other):
+        return list(self) == other
+
+    def __len__(self):
+        return 1
+
+    __hash__ = None
+
+    def get_json_data(self): ...
 
 
 class Reversed(tuple):
@@ -61,162 +66,101 @@ def reordered():
     return ordered
 
 
-FORM = Form(email=["secret"])
+FORM = MultiDict({"email": "secret"})
+FOR_FORM = r"a MultiDict stores other items than it shows; use dict\(value.items\(\)\) for one .* dict\(value.lists"
+FOR_ERRORS = r"at \['name'\]: a Messages stores other items than it shows; use form.errors.get_json_data"
 
 
-def warnings(caplog):
-    return [message for message in caplog.messages if "stores other items" in message]
+def taking(mq, kind):
+    @mq.job(name="take")
+    def take(value: kind) -> kind:
+        return value
+
+    return take
 
 
-def warning(kind, job, remedy):
-    return (
-        f"{kind} in a value of job {job!r} will change when it is serialised, because it stores other items than it "
-        f"shows: convert it first, as with {remedy}"
-    )
+@pytest.mark.parametrize(
+    ("kind", "value", "why"),
+    [
+        (Any, FORM, FOR_FORM),
+        (dict, {"form": FORM}, FOR_FORM),
+        (dict[str, Any], FORM, FOR_FORM),
+        (dict[str, str], FORM, FOR_FORM),
+        (Any, {"name": Messages()}, FOR_ERRORS),
+        (dict[str, list[str]], {"name": Messages()}, FOR_ERRORS),
+        (Any, Reversed((1, 2)), r"a Reversed stores other items than it shows; use list\(value\)$"),
+        (dict[str, int], reordered(), r"an OrderedDict stores other .*; use dict\(value.items\(\)\)$"),
+    ],
+)
+def test_container_that_shows_other_items_is_refused_with_advice(mq, kind, value, why):
+    with pytest.raises(SerializationError, match=why) as raised:
+        taking(mq, kind).enqueue(value)
+    assert "secret" not in str(raised.value)
 
 
-def test_each_job_and_class_gets_one_warning_and_the_stored_items_arrive(mq, caplog):
-    arrived = []
-
-    @mq.job(name="sign_up")
-    def sign_up(data):
-        arrived.append(data)
-        return FORM
-
-    order = mq.job(name="order")(lambda data: None)
-    for _ in range(2):
-        sign_up.enqueue(FORM)
-        sign_up.after(3_600).enqueue({"errors": [Messages()], "pair": Reversed((1, 2))})
-        order.enqueue(data=[FORM])
-        mq.remote("elsewhere", queue=order.queue).after(3_600).enqueue(FORM)
+def test_form_data_arrives_under_an_annotation_that_names_its_lists(mq):
+    job = taking(mq, dict[str, list[str]]).enqueue(FORM)
     burst(mq)
-    assert arrived == [{"email": ["secret"]}] * 2
-    assert warnings(caplog) == [
-        warning("a Form", "sign_up", "dict(value.items())"),
-        warning("a Messages", "sign_up", "list(value)"),
-        warning("a Reversed", "sign_up", "list(value)"),
-        warning("a Form", "order", "dict(value.items())"),
-        warning("a Form", "elsewhere", "dict(value.items())"),
-    ]
+    assert job.get(0) == {"email": ["secret"]}
 
 
-@pytest.mark.table
-@pytest.mark.parametrize("kind", [Any, dict[str, list[str]]], ids=["any", "annotated"])
-def test_every_way_to_send_a_value_warns(mq, caplog, kind):
-    form_signal = Signal("form", kind)
+def test_values_that_arrive_as_they_are_shown_are_sent(mq):
+    pair = namedtuple("Pair", "x y")(1, 2)
+    job = taking(mq, Any).enqueue([Counter("aa"), defaultdict(list, a=[1]), OrderedDict(a=1), pair, LazyList()])
+    burst(mq)
+    assert job.get(0) == [{"a": 2}, {"a": [1]}, {"a": 1}, [1, 2], [1, 2]]
 
+
+def test_check_neither_refuses_a_value_whose_methods_raise_nor_changes_an_error(mq):
+    taking(mq, dict[str, int]).enqueue(Unlistable(a=1))
+    with pytest.raises(SerializationError):
+        mq.job(name="untyped")(lambda value: None).enqueue(LazyObject())
+
+
+@pytest.mark.parametrize("kind", [Any, dict[str, int]], ids=["any", "annotated"])
+def test_such_a_container_is_no_result_step_item_or_signal(mq, kind):
     def fetch() -> kind:
-        return FORM
-
-    @mq.job(name="argument")
-    def take(value: kind) -> None: ...
-
-    @mq.job(name="step")
-    def step() -> None:
-        current_job().step("fetch", fetch)
+        return reordered()
 
     @mq.job(name="item")
     def produce() -> Iterator[kind]:
-        yield from (FORM, FORM)
+        yield fetch()
 
-    @mq.batch(name="batch", size=1, queue=take.queue + "-batch")
-    def batch(items: list[int]) -> list[kind]:
-        return [FORM]
-
-    result, receive = mq.job(name="result")(fetch), mq.job(name="signal")(lambda: None)
-    for _ in range(2):
-        take.enqueue(FORM)
-        step.enqueue()
-        produce.enqueue()
-        batch.enqueue(1)
-        result.enqueue()
-        receive.enqueue().signal(form_signal, FORM)
+    step = mq.job(name="step")(lambda: current_job().step("fetch", fetch) and None)
+    jobs = [mq.job(name="result")(fetch).enqueue(), step.enqueue(), produce.enqueue()]
+    with pytest.raises(SerializationError, match="stores other items"):
+        jobs[0].signal(Signal("value", kind), fetch())
     burst(mq)
-    ways = ["argument", "batch", "item", "result", "signal", "step"]
-    assert sorted(warnings(caplog)) == [warning("a Form", way, "dict(value.items())") for way in ways]
+    for job in jobs:
+        with pytest.raises(EchoMQError, match="stores other items"):
+            job.get(0)
 
 
-def test_flow_bulk_send_and_schedule_warn(mq, caplog):
-    ways = ["flow", "bulk", "schedule"]
-    in_flow, in_bulk, scheduled = (mq.job(name=way)(lambda value: None) for way in ways)
-    for _ in range(2):
-        chain(in_flow.s(FORM), in_flow.s(FORM)).enqueue()
-        mq.enqueue_many([in_bulk.s(FORM), in_bulk.s(FORM)])
-        scheduled.every(hours=1, name="hourly").register(FORM)
-    assert warnings(caplog) == [warning("a Form", way, "dict(value.items())") for way in ways]
+def test_such_a_container_is_refused_in_meta(mq):
+    with pytest.raises(InvalidInputError, match=FOR_FORM):
+        taking(mq, Any).options(meta={"form": FORM})
 
 
-RETURNS_IN_A_PROCESS = """
-import os
-from echomq import EchoMQ
-
-mq = EchoMQ(os.environ["ECHOMQ_URL"], default_queue=os.environ["QUEUE"])
-
-class Messages(list):
-    def __iter__(self):
-        return iter(["shown"])
-
-@mq.job(name="validate", process=True)
-def validate():
-    return Messages()
-"""
+class Transfer(BaseModel):
+    dry_run: bool = Field(default=False, exclude=True)
+    marker: object = Field(default_factory=object, exclude=True)
 
 
-@pytest.mark.slow
-def test_result_of_a_job_process_warns(server, queue, tmp_path):
-    with (
-        EchoMQ(server.url, default_queue=queue) as mq,
-        starting(tmp_path, RETURNS_IN_A_PROCESS, server, queue, signal.SIGINT) as start,
-    ):
-        jobs = [mq.remote("validate").enqueue() for _ in range(2)]
-        worker = start("--pool", "1", "--burst")
-        assert worker.wait() == 0
-        assert [job.get(60) for job in jobs] == [[], []]
-    assert worker.log.count(warning("a Messages", "validate", "list(value)")) == 1
+def test_every_way_to_send_refuses_an_excluded_field_that_is_set(mq):
+    take, value = taking(mq, Transfer), Transfer(dry_run=True)
+    for send in [
+        lambda: take.enqueue(value=value),
+        lambda: mq.wait_for(take.aenqueue(value)),
+        lambda: mq.enqueue_many([take.s(value)]),
+        lambda: chain(take.s(Transfer()), take.s(value)).enqueue(),
+        lambda: take.every(hours=1, name="hourly").register(value),
+    ]:
+        with pytest.raises(SerializationError, match=r"Transfer.dry_run is excluded .* pass its value separately"):
+            send()
 
 
-def test_ordered_dict_warns_only_once_its_order_would_be_lost(mq, caplog):
-    take = mq.job(name="take")(lambda value: None)
-    take.enqueue(OrderedDict(a=1, b=2))
-    assert warnings(caplog) == []
-    take.enqueue(reordered())
-    assert warnings(caplog) == [warning("an OrderedDict", "take", "dict(value.items())")]
-
-
-def test_values_that_arrive_as_they_are_shown_get_no_warning(mq, caplog):
-    take = mq.job(name="take")(lambda value: None)
-    take.enqueue([Counter("aab"), defaultdict(list, a=[1]), namedtuple("Pair", "x y")(1, 2), LazyList(), {"a": (1,)}])
-    assert warnings(caplog) == []
-
-
-def test_subclass_of_another_iterable_type_gets_no_warning(mq, caplog):
-    class Markup(str):
-        __slots__ = ()
-
-    @mq.job(name="show")
-    def show(text: str) -> None: ...
-
-    show.enqueue(Markup("<b>"))
-    assert warnings(caplog) == []
-
-
-def test_subclass_inside_a_dataclass_or_meta_gets_no_warning(mq, caplog):
-    @dataclass
-    class Request:
-        form: Any
-
-    @mq.job(name="take")
-    def take(request: Request) -> None: ...
-
-    take.options(meta={"form": FORM}).enqueue(Request(FORM))
-    assert warnings(caplog) == []
-
-
-def test_check_neither_refuses_a_value_nor_changes_an_error(mq, caplog):
-    @mq.job(name="count")
-    def count(numbers: dict[str, int]) -> None: ...
-
-    count.enqueue(Unlistable(a=1))
-    with pytest.raises(SerializationError):
-        mq.job(name="take")(lambda value: None).enqueue(LazyObject())
-    assert warnings(caplog) == []
+@pytest.mark.parametrize("value", [Transfer(), Transfer(dry_run=False)])
+def test_excluded_field_is_accepted_if_it_is_unset_or_arrives_equal(mq, value):
+    job = taking(mq, Transfer).enqueue(value)
+    burst(mq)
+    assert job.get(0).dry_run is False

@@ -1,4 +1,4 @@
-"""The JSON of models that can't read their usual JSON, and the warnings of `losses.py`.
+"""The JSON of models that can't read their usual JSON.
 
 `test_model_table.py` checks what arrives for each feature of pydantic.
 """
@@ -7,12 +7,10 @@ import json
 from collections.abc import Iterator
 from typing import Literal
 
-import numpy as np
 import pytest
-from numpy.typing import NDArray
 from pydantic import BaseModel, Field, field_validator
 
-from echomq import chain, current_job, previous
+from echomq import chain, previous
 from echomq.app.payload import encoding
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.signature import Arguments
@@ -32,10 +30,6 @@ class Required(BaseModel):
 class Patch(BaseModel):
     name: str = None
     region: str = "eu"
-
-
-class Purge(BaseModel):
-    token: str = Field("", exclude=True)
 
 
 def test_only_the_models_that_need_it_are_rewritten_and_as_few_defaults_as_possible_are_omitted():
@@ -68,7 +62,7 @@ def test_rewritten_result_loses_only_the_fields_that_its_model_rejects():
 
     returns, value = ReturnValue("look_up", look_up, Codecs(None), 1_000), [Account(owner=Customer())]
     stored = returns.encoded(value)
-    assert json.loads(stored) == [{"owner": {"city": None, "tags": []}, "note": None}]
+    assert returns.plain(stored) == [{"owner": {"city": None, "tags": []}, "note": None}]
     assert returns.value(stored) == value
 
 
@@ -112,54 +106,10 @@ def test_item_has_the_same_json_alone_as_in_the_result():
     def produce() -> Iterator[Outgoing]: ...
 
     returns, items = ReturnValue("produce", produce, Codecs(None), 1_000), [Outgoing(), Outgoing(user_id=1)]
-    assert json.loads(returns.encoded(items)) == [json.loads(returns.encoded([item]))[0] for item in items]
-
-
-def test_each_parameter_warns_once_and_an_excluded_value_is_neither_sent_nor_logged(caplog):
-    def take(first: Purge, second: np.ndarray): ...
-
-    arguments = Arguments("take", take)
-    for dtype in ("int16", "uint8"):
-        assert b"hunter2" not in encoding.encode(arguments, (Purge(token="hunter2"), np.ones(2, dtype)), {})
-    assert caplog.messages == [
-        (
-            "argument 'first' of job 'take' will change when it is serialised: "
-            "Purge.token is excluded and gets its default, so remove "
-            "exclude=True or pass the value separately"
-        ),
-        (
-            "argument 'second' of job 'take' will change when it is serialised: "
-            "it holds an array of int16 that becomes int64, so specify "
-            "the dtype, as in NDArray[np.int16], or set it in the model's validator"
-        ),
-    ]
+    assert returns.plain(returns.encoded(items)) == [returns.plain(returns.encoded([item]))[0] for item in items]
 
 
 def test_result_with_a_literal_of_numbers_and_text_is_stored():
     def fetch() -> Literal["a", 1]: ...
 
     assert ReturnValue("fetch", fetch, Codecs(None), 100).encoded(1) == b"1"
-
-
-def test_steps_in_a_loop_warn_once(mq, caplog):
-    def fetch() -> Purge:
-        return Purge(token="hunter2")
-
-    mq.job(name="loops")(lambda: [current_job().step(f"page:{n}", fetch).token for n in range(3)]).enqueue()
-    burst(mq)
-    assert (
-        caplog.text.count("will change when it is serialised")
-        == caplog.text.count("step 'page:0' of job 'loops' will change")
-        == 1
-    )
-
-
-@pytest.mark.parametrize(("annotation", "warnings"), [(np.ndarray, 1), (NDArray[np.float64], 0)])
-def test_row_of_a_batch_result_warns_unless_its_dtype_is_named(mq, caplog, annotation, warnings):
-    @mq.batch(name="embed", queue=mq.default_queue, size=2)
-    def embed(texts: list[str]) -> annotation:
-        return np.ones((len(texts), 2), "float32")
-
-    embed.enqueue("a")
-    burst(mq)
-    assert caplog.text.count("float32 that becomes float64") == warnings

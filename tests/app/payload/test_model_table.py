@@ -1,6 +1,6 @@
 """Every value of `support/model_table.py`, as an argument, a result, a step, a signal and a stream's item.
 
-Each cell arrives equal, is refused with the true reason, logs one warning, or is a limit that the reference lists.
+Each cell arrives equal, is refused with the true reason, or is a limit that the reference lists.
 """
 
 import dataclasses
@@ -18,7 +18,7 @@ from pydantic import BaseModel
 from echomq import EchoMQ, Signal, current_job
 from echomq.errors import EchoMQError
 from support.apps import burst
-from support.model_table import KEEP_UNSET, ROWS, SECRET, Limit, Refused, Warned
+from support.model_table import ROWS, SECRET, Limit, Lossy, Refused
 
 pytestmark = pytest.mark.slow
 
@@ -26,23 +26,19 @@ WAYS = ("argument", "result", "step", "signal", "item")
 REFERENCE = " ".join((Path(__file__).parents[3] / "docs/reference/jobs.md").read_text().split())
 
 
-def described(value, *, with_unset):
-    """Return a value in a form whose equality includes types, dtypes and, optionally, the set fields of models."""
-
-    def of(part):
-        return described(part, with_unset=with_unset)
-
+def described(value):
+    """Return a value in a form whose equality includes types, dtypes and the set fields of models."""
     if isinstance(value, BaseModel):
-        return type(value), of(dict(value)), frozenset(value.model_fields_set if with_unset else ())
+        return type(value), described(dict(value)), frozenset(value.model_fields_set)
     if isinstance(value, np.ndarray):
         return value.dtype, value.shape, value.tobytes()
     if dataclasses.is_dataclass(value):
-        return type(value), of(vars(value))
+        return type(value), described(vars(value))
     if isinstance(value, dict):
-        return of(list(value.items()))
+        return described(list(value.items()))
     if isinstance(value, set | frozenset):
-        return frozenset(map(of, value))
-    return type(value), tuple(map(of, value)) if isinstance(value, list | tuple | deque) else value
+        return frozenset(map(described, value))
+    return type(value), tuple(map(described, value)) if isinstance(value, list | tuple | deque) else value
 
 
 def senders(mq: EchoMQ, value, kind):
@@ -102,26 +98,27 @@ def test_value_arrives_equal_or_its_change_is_reported(name, mq, caplog):
     value, kind, outcome = ROWS[name]
     caplog.set_level(logging.WARNING)
     sends = senders(mq, value, kind)
-    readers = [(way, attempt(sends[way])) for way in WAYS * 2]  # twice, to show that a warning is not repeated
+    readers = [(way, attempt(sends[way])) for way in WAYS]
     burst(mq)
     for way, reader in readers:
         got = reader if isinstance(reader, EchoMQError) else attempt(reader)
-        logged = [line for line in caplog.messages if re.search(rf"job '?{way}\b.*(will change when|its result)", line)]
+        logged = [line for line in caplog.messages if re.search(rf"job '?{way}\b.*its result", line)]
         if isinstance(outcome, Refused) and way in (outcome.ways or WAYS):
             assert isinstance(got, EchoMQError), way
             # A result that doesn't fit its annotation is stored for readers of plain JSON, and the worker says why.
             assert re.search(outcome.reason, "\n".join([str(got), *logged])), way
             assert SECRET not in str(got), way
             continue
-        assert not isinstance(got, EchoMQError), f"{way}: {got}"
-        if isinstance(outcome, Warned) and way in (outcome.ways or WAYS):
-            assert [bool(re.search(outcome.warning, line)) for line in logged] == [True], (way, logged)
+        if isinstance(outcome, Lossy) and way in ("argument", "signal"):
+            assert isinstance(reader, EchoMQError), way
+            assert re.search(f"would arrive altered: .*{outcome.reason}", str(reader)), way
+            assert SECRET not in str(reader).lower(), way
             continue
+        assert not isinstance(got, EchoMQError), f"{way}: {got}"
         assert not logged, way
         if isinstance(outcome, Limit):
             assert outcome.sentence in REFERENCE
             assert outcome.holds(got), way
-        else:
-            with_unset = way in KEEP_UNSET
-            assert described(got, with_unset=with_unset) == described(value, with_unset=with_unset), way
+        elif not isinstance(outcome, Lossy):
+            assert described(got) == described(value), way
     assert SECRET not in caplog.text.lower()

@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import random
 import zlib
-from base64 import b64decode
+from base64 import b64decode, b64encode
+from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum
 from typing import Annotated, Literal, NamedTuple
@@ -16,16 +17,19 @@ import pytest
 from pydantic import BaseModel, ConfigDict, Field, RootModel
 from pydantic.alias_generators import to_camel
 
-from echomq import EchoMQ, Signal, chain, current_job, group, previous
+from echomq import EchoMQ, Signal, Success, chain, current_job, group, previous, results
 from echomq.app.inspect.changes.send_again import send_again
 from echomq.app.jobs.resuming.gather_pairing import fingerprint, paired
 from echomq.app.jobs.resuming.step_values import StepValue, split_unset
 from echomq.app.payload import encoding
+from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.signature import Arguments
-from echomq.errors import PayloadTooLargeError
+from echomq.app.payload.user_codecs import Codecs
+from echomq.errors import PayloadTooLargeError, ResultError
 from echomq.protocol.limits import MAX_MEMO_PAYLOADS
 from echomq.protocol.verbs.memo import split_type
 from support.apps import burst
+from support.waiting_shop import Reversing
 
 
 class Patch(BaseModel):
@@ -250,6 +254,120 @@ def test_partial_model_sent_as_a_dict_stays_partial_in_results_and_signals(mq):
     waiting.signal(patched, update(Patch(name="a")))
     burst(mq)
     assert parent.get(0) == waiting.get(0) == {"name": "a"}
+
+
+def prepare(name: str) -> Patch:
+    return Patch(name=name)
+
+
+def prepare_each(*names: str) -> Iterator[Patch]:
+    yield from map(prepare, names)
+
+
+def whole(name):
+    return {"name": name, "e-mail": None, "active": True}
+
+
+@pytest.mark.parametrize("codec", [None, Zipped()])
+def test_result_keeps_its_unset_fields_for_every_reader_with_the_annotation(server, queue, codec):
+    with EchoMQ(server.url, default_queue=queue, codec=codec) as mq:
+        first, stream, second = mq.job(prepare), mq.job(prepare_each), mq.job(update)
+
+        @mq.job(name="merge")
+        def merge(own: Patch, patches: list[Patch]) -> list[dict]:
+            return [update(patch) for patch in (own, *patches)]
+
+        @mq.job(name="gathers")
+        def gathers() -> Patch:
+            return current_job().gather("all", [first.s("a")])[0]
+
+        @mq.job(name="complete")
+        def complete() -> Patch:
+            return Patch(**whole("c"))
+
+        single, items, gathered = first.enqueue("a"), stream.enqueue("a", "b"), gathers.enqueue()
+        chained = chain(first.s("a"), second.s(previous())).enqueue()
+        merged = chain(group(complete.s(), first.s("a")), merge.s(Patch(), patches=results())).enqueue()
+        burst(mq)
+        patches = [single.get(0), single.info().result, gathered.get(0), items.get(0)[0], next(iter(items.stream(0)))]
+        assert [*map(update, patches), chained.get(0)] == [{"name": "a"}] * 6
+        assert merged.get(0) == [{}, {"name": "c", "email": None, "active": True}, {"name": "a"}]
+        with mq.eager():
+            assert chain(first.s("a"), second.s(previous())).enqueue().get(0) == {"name": "a"}
+
+
+@pytest.mark.parametrize("codec", [None, Zipped()])
+def test_readers_without_the_annotation_get_all_fields_as_plain_json(server, queue, codec):
+    seen = []
+    with EchoMQ(server.url, default_queue=queue, codec=codec) as mq:
+
+        @mq.job(name="report")
+        def report(success: Success) -> None:
+            seen.append(success.result)
+
+        @mq.job(name="parent")
+        def parent(plain: dict) -> None:
+            seen.extend([plain, current_job().children()[0].result])
+
+        first, items = mq.job(prepare), mq.job(prepare_each).enqueue("a")
+        single = first.options(on_success=report).enqueue("a")
+        chain(first.s("a"), parent.s(previous())).enqueue()
+        burst(mq)
+        assert [*seen, mq.handle(single.id).get(0), *mq.handle(items.id).stream(0)] == [whole("a")] * 5
+        assert b'data: {"name":"a","e-mail":null,"active":true}\n' in b"".join(items.stream(0).sse_blocking())
+
+
+def test_item_that_is_read_before_the_result_keeps_its_unset_fields(mq):
+    @mq.job(name="waits")
+    def waits() -> Iterator[Patch]:
+        yield prepare("a")
+        current_job().sleep("pause", 3_600)
+
+    job = waits.enqueue()
+    burst(mq)
+    assert update(next(iter(job.stream(60)))) == {"name": "a"}
+
+
+def test_previous_result_keeps_its_unset_fields_when_a_batch_call_is_repeated(mq):
+    @mq.batch(name="apply", queue=mq.default_queue + "-batch", size=2)
+    def apply(patches: list[Patch]) -> list[dict]:
+        if len(patches) > 1:
+            raise ValueError("one at a time")
+        return [*map(update, patches)]
+
+    first = mq.job(prepare)
+    flows = [chain(first.s(name), apply.s(previous())).enqueue() for name in "ab"]
+    burst(mq, queues=[first.queue])
+    burst(mq)
+    assert [flow.get(0) for flow in flows] == [{"name": "a"}, {"name": "b"}]
+
+
+def test_result_has_a_prefix_only_if_fields_are_unset_and_the_prefix_has_no_size_limit():
+    usual = b'{"name":"a","e-mail":null,"active":true}'
+    returns = ReturnValue("prepare", prepare, Codecs(None), len(usual))
+    assert returns.encoded(Patch(**whole("a"))) == usual
+    name, rest = split_type(returns.encoded(prepare("a")))
+    assert (name[:7], rest) == ("|unset:", usual)
+
+
+def test_unset_fields_do_not_count_towards_the_size_of_a_stream(server, queue):
+    with EchoMQ(server.url, default_queue=queue, max_payload=3 * len(encoding.encode_value([whole("a")]))) as mq:
+        job = mq.job(name="each")(prepare_each).enqueue("a", "b", "c")
+        burst(mq)
+        assert len(job.get(0)) == 3
+
+
+def test_codec_encodes_the_unset_fields_of_a_result():
+    def by_user() -> dict[str, Patch]: ...
+
+    name, rest = split_type(ReturnValue("by_user", by_user, Codecs(Reversing()), 100).encoded({"bob@": Patch()}))
+    assert b"bob@" not in zlib.decompress(b64decode(name.removeprefix("|unset:"))) + rest
+
+
+@pytest.mark.parametrize("listed", [b"A", b"AAAA", b64encode(zlib.compress(b"[1]"))])
+def test_damaged_prefix_raises_result_error(listed):
+    with pytest.raises(ResultError, match="cannot be read"):
+        ReturnValue("prepare", prepare, Codecs(None), 100).value(b"=|unset:%b {}" % listed)
 
 
 def resumed_twice(mq, fetch, tree):

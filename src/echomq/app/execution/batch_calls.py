@@ -96,8 +96,8 @@ def _with_fresh_arguments(run: Run, child_results: ChildResults | None) -> Run:
     job, envelope = run.job, run.as_sent()
     if envelope.codec is not None and (codec := job.mq.codecs.get(envelope.codec)) is not None:
         envelope = decode_body(envelope, codec)
-    args, kwargs = (envelope.args, envelope.kwargs) if child_results is None else child_results.as_read()
-    return replace(run, envelope=envelope, call=job.arguments.decode_arguments(args, kwargs, envelope.unset))
+    sent = (envelope.args, envelope.kwargs, envelope.unset) if child_results is None else child_results.as_read()
+    return replace(run, envelope=envelope, call=job.arguments.decode_arguments(*sent))
 
 
 class _Call:

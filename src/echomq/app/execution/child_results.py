@@ -16,8 +16,9 @@ from echomq.app.execution.declining import Refusal, outcome_of
 from echomq.app.execution.retry_decision import outcome_of_shortage
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope
-from echomq.app.payload.placeholders import read_children, with_blanks, with_results
+from echomq.app.payload.placeholders import read_children_with_unset, with_blanks, with_results
 from echomq.app.payload.signature import MismatchError
+from echomq.app.payload.unset_fields import Unset
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import WireError
 from echomq.protocol.replies import Claimed
@@ -75,23 +76,22 @@ class ChildResults:
             return self._refusal(error)
         return run(*call)
 
-    def as_read(self) -> tuple[list[Any], dict[str, Any]]:
-        """Return a fresh copy of the arguments as JSON values, with the children's results filled in.
+    def as_read(self) -> tuple[list[Any], dict[str, Any], Unset]:
+        """Return a fresh copy of the arguments as JSON values, with the children's results filled in, and `unset`.
 
         A batch call that is repeated needs this copy, because the earlier call may have changed the arguments.
         """
-        args, kwargs = msgspec.json.decode(self._arguments_json)
-        return args, kwargs
+        return msgspec.json.decode(self._arguments_json, type=tuple[list[Any], dict[str, Any], Unset])
 
     def _arguments(self) -> Plan[CallArguments]:
-        children = yield from read_children(self._queue, self._claimed, self._job.mq.codecs)
+        children = yield from read_children_with_unset(self._queue, self._claimed, self._job.mq.codecs)
         if not children and not (yield handle_view.payload(self._queue, self._claimed.id)):
             # A stalled run must not start with an empty list, after another run has finished the job.
             raise ResultError("the job no longer exists, and its children's results have been deleted")
         arguments = with_results(self._envelope, children)
         if self._job.defaults.batching is not None:
             self._arguments_json = msgspec.json.encode(arguments)
-        return self._job.arguments.decode_arguments(*arguments, self._envelope.unset)
+        return self._job.arguments.decode_arguments(*arguments)
 
     def _refusal(self, error: Exception) -> Refusal:
         set_started(current.get(None), has_started=False)  # the job's thread has started, but not its function

@@ -14,7 +14,7 @@ from echomq.app.errors import EnvelopeError
 from echomq.app.payload.depends import signature_of
 from echomq.app.payload.encoding import Envelope, decode, decode_body
 from echomq.app.payload.placeholders import placeholders_of
-from echomq.app.payload.return_values import CODED, ReturnValue
+from echomq.app.payload.return_values import ReturnValue, is_coded
 from echomq.app.payload.user_codecs import Codecs
 from echomq.protocol.views.job_details import Field
 
@@ -82,7 +82,7 @@ class ValueWriter:
         """Format a result, or a value that is stored like a result. The mask is called with `name`."""
         if not stored.whole:
             return f"({stored.size:,} bytes)"
-        if stored.value.startswith(CODED) and self.codecs is None:
+        if is_coded(stored.value) and self.codecs is None:
             return "(encoded)"
         value = ReturnValue("", None, self.codecs or _NO_CODECS, 0).plain(stored.value)
         return "" if value is None else self.value(name, value)

@@ -13,10 +13,9 @@ from echomq.app.jobs.output_writer import OutputWriter
 from echomq.app.jobs.retry_snooze_discard import Discard
 from echomq.app.jobs.returned_values import finished
 from echomq.app.jobs.yielding_job import YieldingJob, yielding_job
-from echomq.app.payload.json_values import encode_value
-from echomq.app.payload.losses import loss_warnings_of
-from echomq.app.payload.memo_values import MemoValue
-from echomq.app.payload.return_values import NOT_KEPT, return_annotation
+from echomq.app.payload.json_values import encode_value, why_not_as_shown
+from echomq.app.payload.memo_values import ItemValue
+from echomq.app.payload.return_values import NOT_KEPT, UnusableResult, return_annotation, unset_bytes
 from echomq.app.payload.user_codecs import Codecs
 from echomq.identity import interruptions
 from echomq.identity.errors import EchoMQError, InvalidInputError
@@ -53,6 +52,10 @@ class Output:
     def returned(self, value: object) -> None:
         """Take the generator's return value, which is not part of the result."""
 
+    def result(self) -> object:
+        """Return the job's result, once the generator has ended."""
+        return self.items
+
     def __enter__(self) -> Self:
         return self
 
@@ -70,12 +73,11 @@ class _RunOutput(Output):
     def __init__(self, job: JobContext, function: Callable[..., object]) -> None:
         super().__init__()
         self._job = job
-        self._yielding = YieldingJob(job.id, job.name, job.internal_run)
         self._mq = mq = job.internal_mq
         annotation = return_annotation(function)
-        self._losses = loss_warnings_of(mq, job.name)
-        self._copier = MemoValue("the item", annotation, Codecs(None), mq.max_payload, self._losses)
-        self._encoder = MemoValue("the item", annotation, mq.codecs, mq.max_payload)
+        self._copier = ItemValue("the item", annotation, Codecs(None), mq.max_payload)
+        self._encoder = ItemValue("the item", annotation, mq.codecs, mq.max_payload)
+        self._yielding = YieldingJob(job.id, job.internal_run, self.items, self._copier, [])
         self._yields_text = annotation == list[str] and mq.codecs.first is None
         self._bytes = 0
         self._writer = OutputWriter(job)
@@ -94,12 +96,18 @@ class _RunOutput(Output):
     def returned(self, value: object) -> None:
         finished(value)
 
+    def result(self) -> object:
+        for why_incomplete in self._yielding.checks:
+            if why := why_incomplete():
+                return UnusableResult("list", why)
+        return self.items
+
     def _keep(self, item: object) -> None:
         """Store a copy of an item as it will appear in the result, since the generator may mutate the original."""
         if interruptions.thread is None:  # otherwise a cancel is raised inside the generator, where it can be handled
             self._job.raise_if_cancelled()
         data, copy = self._stored(item)
-        self._bytes += len(data)
+        self._bytes += len(data) - unset_bytes(data)
         if self._bytes > self._mq.max_payload:
             raise Discard(f"it has yielded more than {self._mq.max_payload:,} bytes (max_payload): yield less")
         self.items += copy
@@ -114,8 +122,8 @@ class _RunOutput(Output):
             copy: list[object] = self._copier.stored([item])[1]
         except SerializationError as error:
             raise Discard(f"item {len(self.items) + 1}: {error}") from None
-        if type(item) not in map(type, copy):
-            self._losses.check_items(item)  # with an annotation, the copier has checked only the enclosing list
+        if why := why_not_as_shown(item, is_annotated=True):  # with an annotation, the copier checks only the list
+            raise Discard(f"item {len(self.items) + 1} cannot be kept: {why}")
         if (data := self._encoder.encoded(copy)).startswith(NOT_KEPT):
             raise Discard(f"item {len(self.items) + 1} cannot be encoded, {data[1:].decode()}")
         return data, copy

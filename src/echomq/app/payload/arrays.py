@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 from typing import Annotated, Any, Final, cast, get_args, get_origin
+from weakref import WeakValueDictionary
 
 from echomq.app.payload.value_errors import NotJsonError
 
 _NUMBERS: Final = "biuf"
 """The dtype kinds that JSON can represent: booleans, signed and unsigned integers, and floats."""
+
+_sent_dtypes: Final = ContextVar[Mapping[int, str] | None]("echomq dtypes", default=None)
+"""The dtypes for `read_array`, to which msgspec passes only an annotation and a list. See `convert_with_dtypes`."""
+_inferred: Final = WeakValueDictionary[int, Any]()
+"""The arrays for which `read_array` had no dtype, by their `id()`."""
 
 
 def is_numeric_array(value: Any) -> bool:
@@ -29,24 +37,39 @@ def names_other_than_numbers(annotation: Any) -> bool:
     return (dtype := _dtype_of(annotation)) is not None and not _is_numeric(dtype)
 
 
-def leaves_dtype_open(annotation: Any) -> bool:
-    """Whether this is an array's annotation without a concrete dtype, so that numpy infers one from the numbers."""
-    return names_array(annotation) and _dtype_of(annotation) is None
-
-
 def mentions_array(annotation: Any) -> bool:
     """Whether an annotation, or a type argument at any depth, is an array's."""
     return names_array(annotation) or any(map(mentions_array, get_args(annotation)))
 
 
-def has_inferred_dtype(value: Any) -> bool:
-    """Whether `value` is an array with a dtype that numpy infers from Python's numbers."""
-    return is_numeric_array(value) and value.dtype in (int, float, "int64", "uint64")
+def has_inferred_dtype(value: Any, *, in_model: bool) -> bool:
+    """Whether `value` is a decoded array whose dtype numpy has inferred. Only the dtype shows that for a model's."""
+    if in_model:
+        return is_numeric_array(value) and value.dtype in (int, float, "int64", "uint64")
+    return id(value) in _inferred
+
+
+def needs_dtype(array: Any) -> bool:
+    """Whether numpy would infer another dtype than this array's from its JSON."""
+    return array.dtype.name not in (("float64", "int64", "bool") if array.size else ("float64",))
+
+
+def convert_with_dtypes(convert: Callable[[object], object], dtypes: Mapping[int, str], value: object) -> object:
+    """Call `convert(value)`. `dtypes` names the dtype of each list in `value` that was an array, by its `id()`."""
+    with _sent_dtypes.set(dtypes):
+        return convert(value)
 
 
 def read_array(annotation: Any, value: object) -> object:
-    """Make an array from JSON. A float dtype may round the numbers; any other change raises `NotJsonError`."""
+    """Make an array from JSON, with the annotation's dtype or else the one that it was sent with.
+
+    A float dtype may round the numbers; any other change raises `NotJsonError`.
+    """
     numpy, dtype = sys.modules["numpy"], _dtype_of(annotation)
+    if dtype is None and (name := (_sent_dtypes.get() or {}).get(id(value))) is not None:
+        dtype = numpy.dtype(numpy.sctypeDict.get(name, object))
+        if not _is_numeric(dtype):
+            raise NotJsonError("the array is stored with a dtype that is not one of real numbers")
     refusal = NotJsonError(f"it is not a rectangular array of {'numbers' if dtype is None else dtype}")
     try:
         with numpy.errstate(over="raise"):
@@ -58,6 +81,8 @@ def read_array(annotation: Any, value: object) -> object:
     may_round = dtype is not None and dtype.kind == "f"
     if not (_is_numeric(inferred.dtype) and (may_round or array.tolist() == value)):
         raise refusal
+    if dtype is None:
+        _inferred[id(array)] = array
     return array
 
 

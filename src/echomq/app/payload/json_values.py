@@ -9,7 +9,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from math import isfinite
 from types import UnionType
-from typing import Annotated, Any, Final, Protocol, TypeAlias, Union, cast, get_args, get_origin
+from typing import Annotated, Any, Final, Protocol, Union, cast, get_args, get_origin
 
 import msgspec
 
@@ -31,7 +31,12 @@ _PLAIN: Final = (str, int, float, bool, type(None), list, tuple, dict)
 _SCALARS: Final = (str, int, float, bool, type(None))
 _BYTES: Final = (bytes, bytearray, memoryview)
 
-_OnSubclass: TypeAlias = Callable[[object], None] | None
+_BUILT_IN_ITERATION: Final[tuple[object, ...]] = (vars(dict)["items"], vars(list)["__iter__"], vars(tuple)["__iter__"])
+_CONVERSIONS: Final = {
+    "get_json_data": "form.errors.get_json_data()",
+    "lists": "dict(value.items()) for one value per key, or dict(value.lists()) for all",
+}
+"""What to use instead of a form's errors, or of a request's form data. Each is recognized by one of its methods."""
 
 _FAST_DEPTH: Final = 100
 """How many levels `_are_plain` follows before it leaves a value to the full check."""
@@ -66,14 +71,13 @@ def leaves_type_open(annotation: object) -> bool:
     return origin in _CONTAINERS and any(map(leaves_type_open, parts))
 
 
-def why_not_json(value: object, style: ErrorStyle = WITH_VALUES, on_subclass: _OnSubclass = None) -> str | None:
+def why_not_json(value: object, style: ErrorStyle = WITH_VALUES) -> str | None:
     """Explain where and why JSON would change an unannotated value, or return None if it would not.
 
     Tuples are accepted and arrive as lists; int and str enums arrive as their values. Types with no JSON equivalent
-    (bytes, sets, dates, other enums) need an annotation. `on_subclass` is called with each accepted instance of a
-    subclass of `dict`, `list` or `tuple`.
+    (bytes, sets, dates, other enums) need an annotation.
     """
-    return None if _are_plain((value,), _FAST_DEPTH) else _why_not_json(value, style, "", 0, on_subclass)
+    return None if _are_plain((value,), _FAST_DEPTH) else _why_not_json(value, style, "")
 
 
 def _are_plain(items: Iterable[Any], levels: int) -> bool:
@@ -96,9 +100,7 @@ def _are_plain(items: Iterable[Any], levels: int) -> bool:
     return True
 
 
-def _why_not_json(
-    value: object, style: ErrorStyle, path: str, depth: int = 0, on_subclass: _OnSubclass = None
-) -> str | None:
+def _why_not_json(value: object, style: ErrorStyle, path: str, depth: int = 0) -> str | None:
     kind = type(value)
     if kind in _LEAVES or isinstance(value, (str, int)):
         return None
@@ -108,9 +110,7 @@ def _why_not_json(
         return with_path(path[:40] + "...", "it is nested too deeply, or holds itself")
     if isinstance(value, (list, tuple)):
         for index, item in enumerate(cast("list[object]", value)):
-            if type(item) not in _LEAVES and (
-                why := _why_not_json(item, style, f"{path}[{index}]", depth + 1, on_subclass)
-            ):
+            if type(item) not in _LEAVES and (why := _why_not_json(item, style, f"{path}[{index}]", depth + 1)):
                 return why
     elif isinstance(value, dict):
         for key, item in cast("dict[object, object]", value).items():
@@ -119,13 +119,32 @@ def _why_not_json(
                     path, f"the key {style.value(key)} is {with_article(type(key))}: annotate it, as in dict[int, str]"
                 )
             if type(item) not in _LEAVES and (
-                why := _why_not_json(item, style, f"{path}[{style.value(key)}]", depth + 1, on_subclass)
+                why := _why_not_json(item, style, f"{path}[{style.value(key)}]", depth + 1)
             ):
                 return why
     else:
         return _why_not_plain(value, style, path)
-    if on_subclass is not None and kind not in _PLAIN:
-        on_subclass(cast("object", value))
+    return why_not_as_shown(cast("object", value), path)
+
+
+def why_not_as_shown(value: Any, path: str = "", *, is_annotated: bool = False) -> str | None:
+    """Explain why a subclass of `dict`, `list` or `tuple` would arrive with other items than it shows, if it would.
+
+    msgspec writes the stored items, and ignores the subclass's `items` and `__iter__`. Form data stores a list for each
+    key, and those lists are what is meant if they fit an annotation (`is_annotated`).
+    """
+    kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
+    bases = kind.__mro__[1:]
+    is_dict = dict in bases
+    if not (is_dict or list in bases or tuple in bases) or (is_annotated and hasattr(kind, "lists")):
+        return None
+    if (kind.items if is_dict else kind.__iter__) in _BUILT_IN_ITERATION:
+        return None
+    with suppress(Exception):  # a value whose own methods raise is sent or refused as without this check
+        if encode_value(dict(value.items()) if is_dict else list(value)) != encode_value(value):
+            usual = "dict(value.items())" if is_dict else "list(value)"
+            advice = next((text for method, text in _CONVERSIONS.items() if hasattr(kind, method)), usual)
+            return with_path(path, f"{with_article(kind)} stores other items than it shows; use {advice}")
     return None
 
 
@@ -287,6 +306,8 @@ def why_changed_by_json(value: object, arrived: object, style: ErrorStyle = WITH
 
     A tuple may arrive as a list, and a plain JSON value as the annotated type.
     """
+    if type(value) is not type(arrived) and (why := why_not_as_shown(value, is_annotated=True)):
+        return why
     return None if is_equal(value, arrived) else _difference(value, arrived, style, "")
 
 
@@ -371,6 +392,8 @@ def _field(record: object, name: str) -> object:
 
 
 def _mismatch(value: object, arrived: object, style: ErrorStyle, path: str) -> str:
+    if why := why_not_as_shown(value, path):
+        return why
     if hasattr(value, "get_secret_value"):
         why = f"{with_article(type(value))} is written as asterisks"
         return with_path(path, f"{style.value(value)} arrives as {style.value(arrived)}, because {why}")

@@ -1,23 +1,18 @@
-"""`Signal`, and the encoding of step, cursor and signal values.
+"""`Signal`, and the encoding of step, cursor and signal values, and of yielded items.
 
 A value that cannot be stored raises an error, whereas a job's result that cannot be stored does not.
 """
 
 from __future__ import annotations
 
-import sys
-import zlib
-from base64 import b64decode, b64encode
 from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeVar
 from weakref import WeakValueDictionary
 
 from echomq.app.errors import ResultError, SerializationError
-from echomq.app.payload.losses import LossWarnings
-from echomq.app.payload.model_input import encode_as_input
+from echomq.app.payload.model_input import encode_as_input, encode_as_input_and_output
 from echomq.app.payload.return_types import converter_for
 from echomq.app.payload.return_values import NOT_KEPT, ReturnValue
-from echomq.app.payload.unset_fields import Unset, find_unset, restore_unset
 from echomq.app.payload.user_codecs import Codecs
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.interruptions import uninterrupted
@@ -25,9 +20,6 @@ from echomq.protocol.limits import MAX_STEP_NAME
 from echomq.protocol.validation import new_name
 
 T = TypeVar("T")
-
-_UNSET_PREFIX: Final = b"=|unset:"
-"""The start of the type name that lists a value's unset model fields (protocol §15)."""
 
 _defined: Final[WeakValueDictionary[int, Signal[Any]]] = WeakValueDictionary()
 """Weak references to the `Signal` objects that are defined in this process.
@@ -77,14 +69,10 @@ class MemoValue(ReturnValue):
     """Encodes and decodes the value of one memo entry. `what` names the entry in error messages."""
 
     _is_result = False
-    _keeps_unset = False
+    _encode_as_input = staticmethod(encode_as_input)
 
-    def __init__(
-        self, what: str, annotation: Any, codecs: Codecs, max_bytes: int, losses: LossWarnings | None = None
-    ) -> None:
-        """`losses` are the warnings of the value's job, which outlive this object. Without them, none is logged."""
+    def __init__(self, what: str, annotation: Any, codecs: Codecs, max_bytes: int) -> None:
         super().__init__(what, None, codecs, max_bytes)
-        self._losses = losses
         self._subject = f"the value of {what}"
         self._warned = True
         self._parameter, self._why_untyped = converter_for(annotation)
@@ -92,19 +80,10 @@ class MemoValue(ReturnValue):
 
     def stored(self, value: object) -> tuple[bytes, Any]:
         """Return a value's encoded bytes, and the value that they decode to. Raises `SerializationError`."""
-        data = self._kept(value)
-        return data, self.restored(data)
-
-    def _kept(self, value: object) -> bytes:
         data = self.encoded(value)
         if data.startswith(NOT_KEPT):
             raise SerializationError(f"{self._subject} cannot be kept, {data[1:].decode()}")
-        return data
-
-    def _check_losses(self, value: object, arrived: object) -> None:
-        if self._losses is not None:
-            key = repr(self._parameter.annotation)  # not the entry's name, of which a loop can make any number
-            self._losses.check(key, self._subject, value, arrived, keeps_unset=self._keeps_unset)
+        return data, self.restored(data)
 
     def restored(self, data: bytes) -> Any:
         """Decode a value, or raise `SerializationError`. Unlike in a job's result, None must match the type too."""
@@ -114,44 +93,28 @@ class MemoValue(ReturnValue):
             raise SerializationError(str(error)) from error.__cause__
 
 
+class ItemValue(MemoValue):
+    """Encodes a yielded item, whose JSON must be the same as in the job's result."""
+
+    _encode_as_input = staticmethod(encode_as_input_and_output)
+
+
 class ValueWithUnset(MemoValue):
-    """A `MemoValue` that also stores which fields of its pydantic models are unset, in a prefix before the JSON."""
+    """Encodes a signal's value. Like an argument, it is refused if it would lose something."""
 
-    _keeps_unset = True
-    _encode_as_input = staticmethod(encode_as_input)
-
-    def _kept(self, value: object) -> bytes:
-        data = super()._kept(value)
-        if self._parameter.may_hold_models and (unset := find_unset([value], {})):
-            # The list passes through the codec, since a path can contain the keys of the user's dicts. It is
-            # compressed because a signal's sender counts it towards the memo's size.
-            listed = zlib.compress(self._unset_form().stored(unset)[0])
-            return b"%b%b %b" % (_UNSET_PREFIX, b64encode(listed), data)
-        return data
-
-    def restored(self, data: bytes) -> Any:
-        if not (size := unset_bytes(data)):
-            return super().restored(data)
-        value = super().restored(data[size:])
-        listed = zlib.decompress(b64decode(data[len(_UNSET_PREFIX) : size - 1]))
-        restore_unset([(0, value)], self._unset_form().restored(listed))
-        return value
-
-    def _unset_form(self) -> MemoValue:
-        return MemoValue(self._job, Unset, self._codecs, sys.maxsize)
-
-
-def unset_bytes(data: bytes) -> int:
-    """Return the length of the prefix that lists a stored value's unset fields, or 0 if it has none."""
-    return data.find(b" ") + 1 if data.startswith(_UNSET_PREFIX) else 0
+    def stored(self, value: object) -> tuple[bytes, Any]:
+        data, arrived = super().stored(value)
+        if why := self._parameter.why_lossy(value, arrived):
+            raise SerializationError(f"{self._subject} would arrive altered: {why}")
+        return data, arrived
 
 
 @uninterrupted
-def signal_value(signal: Signal[T], value: T, codecs: Codecs, max_bytes: int, losses: LossWarnings) -> bytes:
+def signal_value(signal: Signal[T], value: T, codecs: Codecs, max_bytes: int) -> bytes:
     """Encode a signal's value. Raises `InvalidInputError` unless it has the signal's type."""
     what = f"signal {checked_signal(signal).name!r}"
     if value is None:
         raise SerializationError(
             f"{what} cannot have the value None, because receive() returns None on a timeout: send True instead"
         )
-    return ValueWithUnset(what, signal.kind, codecs, max_bytes, losses).stored(value)[0]
+    return ValueWithUnset(what, signal.kind, codecs, max_bytes).stored(value)[0]

@@ -16,10 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from echomq.app.payload.json_values import enc_hook, encode_value, has_nan, is_equal, is_model, why_changed_by_json
-from echomq.app.payload.unset_fields import Path, models_in, parts_of, without_root
-
-_EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple)
-"""The default factories that are known to return an equal value in every process."""
+from echomq.app.payload.unset_fields import EMPTY_FACTORIES, Path, models_in, parts_of, without_root
 
 
 class _Omit(Enum):
@@ -81,7 +78,7 @@ class _Form(msgspec.Struct, frozen=True):
         if self.omit is _Omit.NOTHING:
             return False
         if field.default_factory is not None:
-            return field.default_factory in _EMPTY_FACTORIES and not value
+            return field.default_factory in EMPTY_FACTORIES and not value
         return value == field.default and (self.omit is not _Omit.EMPTY_DEFAULTS or value in (None, "", [], {}))
 
 

@@ -14,6 +14,7 @@ from echomq.app.errors import EnvelopeError, ResultError
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.json_values import EMPTY, Placeholder
 from echomq.app.payload.return_values import ReturnValue
+from echomq.app.payload.unset_fields import Unset
 from echomq.app.payload.user_codecs import Codecs
 from echomq.identity.text import cut
 from echomq.protocol.call import Plan
@@ -120,6 +121,11 @@ def read_children(queue: str, job: Claimed, codecs: Codecs) -> Plan[tuple[Child,
 
     Children that an earlier run has gathered are left out.
     """
+    return tuple(child for child, _ in (yield from read_children_with_unset(queue, job, codecs)))
+
+
+def read_children_with_unset(queue: str, job: Claimed, codecs: Codecs) -> Plan[list[tuple[Child, Unset]]]:
+    """Like `read_children`, but pair each child with the unset fields and dtypes of its result."""
     done, ignored = yield from read_child_results(queue, job.id)
     children = done.keys() | ignored.keys()
     if children and job.attempts > 1:
@@ -127,26 +133,29 @@ def read_children(queue: str, job: Claimed, codecs: Codecs) -> Plan[tuple[Child,
 
         children -= yield from gathered_ids(queue, job.id)
     returns = ReturnValue("child", None, codecs, 0)
-    out: list[Child] = []
+    out: list[tuple[Child, Unset]] = []
     for child in sorted(children):
         if child in done:
             try:
-                out.append(Child(child, returns.value(done[child])))
+                out.append((Child(child, returns.value(done[child])), returns.internal_unset(done[child])))
             except ResultError as error:
                 raise ResultError(f"child {child}: {error}") from error
         else:
-            out.append(Child(child, None, ignored[child].decode("utf-8", "replace")))
-    return tuple(out)
+            out.append((Child(child, None, ignored[child].decode("utf-8", "replace")), []))
+    return out
 
 
-def with_results(envelope: Envelope, child_jobs: tuple[Child, ...]) -> tuple[list[Any], dict[str, Any]]:
-    """Return the arguments with placeholders replaced by results. Raises `EnvelopeError` if they do not match up."""
-    args, kwargs = list(envelope.args), dict(envelope.kwargs)
+def with_results(envelope: Envelope, child_jobs: list[tuple[Child, Unset]]) -> tuple[list[Any], dict[str, Any], Unset]:
+    """Return the arguments with placeholders replaced by results, and the unset fields and dtypes of all of them.
+
+    Raises `EnvelopeError` if the placeholders and the children do not match up.
+    """
+    args, kwargs, unset = list(envelope.args), dict(envelope.kwargs), list(envelope.unset or ())
     for place, takes in _parse_takes(envelope.takes):
         if takes is TakesFrom.ALL:
-            value: object = [child.result for child in child_jobs]
+            value: object = [child.result for child, _ in child_jobs]
         elif len(child_jobs) == 1:
-            value = child_jobs[0].result
+            value = child_jobs[0][0].result
         else:
             raise EnvelopeError(f"argument {place!r} is the result of one child, and the job has {len(child_jobs)}")
         if isinstance(place, str):
@@ -155,7 +164,10 @@ def with_results(envelope: Envelope, child_jobs: tuple[Child, ...]) -> tuple[lis
             args[place] = value
         else:
             raise EnvelopeError(f"the child's result is argument {place}, and there are {len(args)}")
-    return args, kwargs
+        for index, (_, in_result) in enumerate(child_jobs):
+            start = (place, index) if takes is TakesFrom.ALL else (place,)
+            unset += [((*start, *path[1:]), keys) for path, keys in in_result]
+    return args, kwargs, unset
 
 
 def with_blanks(envelope: Envelope) -> tuple[list[Any], dict[str, Any]]:

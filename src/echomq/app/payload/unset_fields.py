@@ -1,29 +1,42 @@
-"""Preserves `model_fields_set` of the pydantic models among a job's arguments (`unset` in protocol §13).
+"""Preserves what JSON lacks: a pydantic model's `model_fields_set`, and an array's dtype (`unset` in protocol §13).
 
 A model's JSON has all of its fields, so that defaults such as a new UUID arrive too. Validating it marks every field as
-set. So the envelope lists the fields that the sender did not set, and the worker unmarks them.
+set. So the sender lists the fields that it did not set, and the receiver unmarks them.
+
+Dtypes are in the same list, where 0.12 ignores them because it finds no model at their paths.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Set
+from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
-from functools import lru_cache
+from functools import lru_cache, reduce
 from importlib import import_module
+from operator import getitem
 from types import UnionType
 from typing import Any, Final, NamedTuple, TypeAlias, Union, cast, get_args, get_origin
 from uuid import UUID
 
-from echomq.app.payload.json_values import field_names, is_model
+from echomq.app.payload.arrays import is_numeric_array, needs_dtype
+from echomq.app.payload.json_values import field_names, is_equal, is_model
 
 Path: TypeAlias = tuple[int | str, ...]
 """The location of a value in a call: the argument's position or keyword, then the indexes and keys within its JSON."""
 
 Unset: TypeAlias = list[tuple[Path, list[str]]]
-"""For each model that has unset fields, its path and the JSON keys of those fields."""
+"""The path of each model that has unset fields, with their JSON keys, and the path of each array, with its dtype."""
+
+DTYPE: Final = "dtype:"
+"""The start of an array's only key in `Unset`. The name of its dtype follows."""
+_SET: Final = "set:"
+"""Precedes the key of a field that is set, but that the receiver may not find in the JSON."""
+
+EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple)
+"""The default factories that are known to return an equal value in every process."""
 
 _LEAVES: Final = frozenset({str, int, float, bool, type(None)})
 _SCALARS: Final = (*_LEAVES, bytes, date, datetime, Decimal, UUID)
@@ -37,14 +50,45 @@ class _Layout(NamedTuple):
     nested: list[tuple[str, str]]
     """The name and key of each of those fields whose annotation allows a model in it."""
     is_root: bool
+    defaults: list[tuple[str, str, Any]]
+    """The name, key and default of each field that the model may omit, or write under a key that it doesn't read."""
 
 
 def find_unset(args: Iterable[object], kwargs: Mapping[str, object]) -> Unset:
     """Return the unset fields of all models in a call."""
     found: Unset = []
     for path, model in models_in([*enumerate(args), *kwargs.items()]).items():
-        if keys := _unset_keys(model.__class__, *model.model_fields_set):
+        keys = _unset_keys(model.__class__, *model.model_fields_set)
+        for name, key, default in cast("_Layout", _layout(model.__class__)).defaults:
+            if name in model.model_fields_set and is_equal(model.__dict__.get(name), default):
+                keys = [*keys, _SET + key]
+        if keys:
             found.append((path, keys))
+    return found
+
+
+def find_dtypes(parts: Iterable[tuple[int | str, Any]], path: Path = ()) -> Unset:
+    """Return the dtypes of the arrays in these (index or key, value) pairs. A model reads its arrays itself."""
+    found: Unset = []
+    for step, part in parts:
+        kind: Any = type(part)  # pyright: ignore[reportUnknownVariableType]
+        if kind in _LEAVES or issubclass(kind, Set) or is_model(kind):
+            continue
+        if not is_numeric_array(part):
+            found += find_dtypes(parts_of(part), (*path, step))
+        elif needs_dtype(part):
+            found.append(((*path, step), [DTYPE + part.dtype.name]))
+    return found
+
+
+def dtypes_by_list(arguments: Iterable[tuple[int | str, object]], unset: Unset) -> dict[int, str]:
+    """Return the dtypes in `unset`, by the `id()` of each array's list in the arguments' parsed JSON."""
+    found, by_place = dict[int, str](), dict(arguments)
+    for path, keys in unset:
+        if keys and keys[0].startswith(DTYPE):
+            with suppress(LookupError, TypeError):  # the array's container has another shape in JSON
+                if isinstance(part := reduce(getitem, path, cast("Any", by_place)), list):
+                    found[id(cast("object", part))] = keys[0].removeprefix(DTYPE)
     return found
 
 
@@ -62,13 +106,17 @@ def restore_unset(arguments: Iterable[tuple[int | str, object]], unset: Unset) -
     models = models_in(arguments)
     for path, keys in unset:
         if (model := models.get(path)) is not None:
-            model.model_fields_set.difference_update(_names(model.__class__, *keys))
+            unset_names, set_names = _names(model.__class__, *keys)
+            model.model_fields_set.difference_update(unset_names)
+            if set_names:
+                model.model_fields_set.update(set_names)
 
 
 @lru_cache(maxsize=1_024)
-def _names(kind: type, *keys: str) -> list[str]:
-    """Return the names of a model's fields that have these JSON keys."""
-    return [name for name, key in _keys(kind).items() if key in keys]
+def _names(kind: type, *keys: str) -> tuple[list[str], list[str]]:
+    """Return the names of a model's fields that these keys list as unset, and of those that they list as set."""
+    fields = _keys(kind).items()
+    return [name for name, key in fields if key in keys], [name for name, key in fields if _SET + key in keys]
 
 
 def parts_of(value: Any) -> Iterable[tuple[int | str, Any]]:
@@ -137,7 +185,21 @@ def _layout(kind: Any) -> _Layout | None:
         return None
     keys = _keys(kind)
     nested = [(name, key) for name, key in keys.items() if not _is_flat(kind.model_fields[name].annotation)]
-    return _Layout(keys, nested, getattr(kind, "__pydantic_root_model__", False))
+    fields = [(name, key, kind.model_fields[name]) for name, key in keys.items()]
+    defaults = [(name, key, _default(field)) for name, key, field in fields if _may_not_arrive(kind, field)]
+    return _Layout(keys, nested, getattr(kind, "__pydantic_root_model__", False), defaults)
+
+
+def _default(field: Any) -> object:
+    """Return a field's default. A generated one is unknown, since calling its factory could have an effect."""
+    is_empty = field.default_factory in EMPTY_FACTORIES
+    return field.default_factory() if is_empty else field.default
+
+
+def _may_not_arrive(kind: Any, field: Any) -> bool:
+    """Whether a model may omit this field from its JSON, or not read it from there."""
+    is_one_way = field.validation_alias != field.serialization_alias
+    return bool(is_one_way or getattr(field, "exclude_if", None) or kind.__pydantic_decorators__.model_serializers)
 
 
 def _keys(kind: Any) -> dict[str, str]:

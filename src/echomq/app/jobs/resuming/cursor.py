@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from echomq.app.jobs.resuming.checked_calls import checked
 from echomq.app.jobs.retry_snooze_discard import Discard, Suspended
-from echomq.app.jobs.yielding_job import warn_if_yielding
 from echomq.app.payload.memo_values import words
 from echomq.protocol.call import Plan
 
@@ -53,15 +52,17 @@ class _Uncommitted(NamedTuple, Generic[T]):
 class MemoCursor(Cursor[T]):
     """A cursor in a job's memo."""
 
-    __slots__ = ("_entry", "_form", "_memo_of_run", "_mq", "_uncommitted", "_value", "_was_saved")
+    __slots__ = ("_entry", "_form", "_items", "_memo_of_run", "_mq", "_uncommitted", "_value")
 
     def __init__(self, memo: Memo, entry: str, start: T) -> None:
+        from echomq.app.jobs.resuming.cursor_items import items_of_cursor  # lazy: a sender doesn't need it
+
         memo.check_room(entry)
         self._memo_of_run, self._mq, self._entry = memo, memo.mq, entry
         self._form = memo.cursor_form(entry, start)
         self._value: T = memo.restored(entry, self._form) if entry in memo.entries else start
         self._uncommitted: list[_Uncommitted[T]] = []
-        self._was_saved = False
+        self._items = items_of_cursor(memo, entry, self._form)
 
     def __repr__(self) -> str:
         return f"<{words(self._entry)}>"
@@ -98,9 +99,8 @@ class MemoCursor(Cursor[T]):
         memo, saves = self._memo(), self._uncommitted
         memo.check_may_save()
         data, value = memo.stored(self._form, value)
-        if self._was_saved:
-            warn_if_yielding(memo.id)
-        self._was_saved = True
+        if self._items is not None:
+            yield from self._items.before_save(value)
         if not transactions:
             yield from memo.write(self._entry, data)
             self._value = value

@@ -37,8 +37,8 @@ from echomq.app.jobs.resuming.step_values import StepValue, split_unset, type_of
 from echomq.app.jobs.resuming.step_writes import committing
 from echomq.app.jobs.resuming.transactions import Transaction, WatchedSession, atomic_blocks
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Suspended
-from echomq.app.payload.losses import loss_warnings_of
-from echomq.app.payload.memo_values import MemoValue, unset_bytes, words
+from echomq.app.payload.memo_values import MemoValue, words
+from echomq.app.payload.return_values import unset_bytes
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import OverloadedError, StaleTokenError, StateError, is_lost_write
@@ -345,7 +345,7 @@ class Memo:
 
     def form(self, entry: str, annotation: Any) -> StepValue:
         """Return the encoder and decoder for an entry's value."""
-        return StepValue(words(entry), annotation, self.mq, loss_warnings_of(self.mq, self._name))
+        return StepValue(words(entry), annotation, self.mq)
 
     def cursor_form(self, entry: str, start: object) -> StepValue:
         """Return the encoder and decoder for a cursor's value, whose type is that of `start`."""

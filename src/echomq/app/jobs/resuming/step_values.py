@@ -23,9 +23,9 @@ from echomq.app.errors import SerializationError
 from echomq.app.jobs.resuming import step_mocks
 from echomq.app.payload.adapted_types import uncarried_class
 from echomq.app.payload.arrays import names_array
-from echomq.app.payload.losses import LossWarnings
-from echomq.app.payload.memo_values import MemoValue, ValueWithUnset, unset_bytes
+from echomq.app.payload.memo_values import MemoValue
 from echomq.app.payload.return_types import members_of
+from echomq.app.payload.return_values import unset_bytes
 from echomq.app.payload.signature import Parameter
 from echomq.protocol.fast_values import Record
 from echomq.protocol.verbs.memo import split_type, with_type
@@ -51,11 +51,11 @@ class NamedType(Record, frozen=True):
 FRAMEWORK_TYPES: Final[list[NamedType]] = []
 
 
-class StepValue(ValueWithUnset):
+class StepValue(MemoValue):
     """A `MemoValue` that also stores the app's job handles, and UUIDs, times and decimals that aren't annotated."""
 
-    def __init__(self, what: str, annotation: Any, mq: Client, losses: LossWarnings | None = None) -> None:
-        super().__init__(what, annotation, mq.codecs, mq.max_payload, losses)
+    def __init__(self, what: str, annotation: Any, mq: Client) -> None:
+        super().__init__(what, annotation, mq.codecs, mq.max_payload)
         self._annotation, self._mq = annotation, mq
 
     def why_never_stored(self) -> str | None:
@@ -122,7 +122,7 @@ class StepValue(ValueWithUnset):
         member = self._members().get(name)
         if member is None and self._why_untyped is not None:
             raise SerializationError(f"{self._subject} does not fit the annotation, which no longer has {name[1:]}")
-        return ValueWithUnset(self._job, member or self._annotation, self._codecs, self._max_bytes, self._losses)
+        return MemoValue(self._job, member or self._annotation, self._codecs, self._max_bytes)
 
     def _form_of(self, name: str) -> MemoValue:
         return MemoValue(self._job, _TYPES.get(name, Any), self._codecs, self._max_bytes)
