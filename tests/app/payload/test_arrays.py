@@ -10,6 +10,7 @@ from typing import Annotated, Any
 import numpy as np
 import pytest
 from numpy.typing import NDArray
+from pydantic import BaseModel, PlainSerializer
 
 from echomq import EchoMQ, chain, current_job, previous
 from echomq.app.payload.signature import Arguments
@@ -103,6 +104,20 @@ def test_argument_is_refused_where_its_dtype_cannot_be_restored():
     assert as_argument(Image | Embedding, Image(np.arange(2))).pixels.dtype == np.int64
     with pytest.raises(SerializationError, match=r"Image.pixels holds an array of uint8 .* NDArray\[np.uint8\]"):
         as_argument(Image | Embedding, Image(PIXELS))
+
+
+def test_set_beside_an_array_is_sent_without_pydantic(monkeypatch):
+    monkeypatch.setitem(sys.modules, "pydantic_core", None)
+    monkeypatch.delitem(sys.modules, "pydantic")
+    tags, pixels = as_argument(tuple[set[str], np.ndarray], ({"a"}, PIXELS))
+    assert (tags, pixels.dtype) == ({"a"}, np.uint8)
+
+
+def test_model_may_read_its_array_as_a_list():
+    class Series(BaseModel, arbitrary_types_allowed=True):
+        points: Annotated[np.ndarray | list[int], PlainSerializer(lambda points: [*map(int, points)])]
+
+    assert as_argument(Series, Series(points=PIXELS)).points == [255, 0]
 
 
 def test_the_decorator_refuses_an_array_of_text():
