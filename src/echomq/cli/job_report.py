@@ -16,8 +16,9 @@ from echomq.app.inspect.timeline_axis import Axis
 from echomq.app.inspect.values import as_json as inspected_json
 from echomq.app.inspect.waiting.row_words import position_words
 from echomq.app.payload.encoding import Envelope
+from echomq.app.payload.return_values import without_unset
 from echomq.cli import chosen_app, output
-from echomq.cli.job_rows import as_json, payload_json, payload_text, relative_time
+from echomq.cli.job_rows import as_json, payload_json, payload_text, relative_time, result_text
 from echomq.identity.text import counted, cut, printable
 from echomq.identity.times import as_ms, format_duration, local_and_utc, utc_text
 from echomq.protocol.errors import cause_first
@@ -186,7 +187,7 @@ def show_details(
         fields.append(("payload", payload_text(field.value, field.size) if payload else f"{field.size:,} bytes"))
     if details.result_ms is not None:
         result = details.result
-        fields.append(("result", payload_text(result.value, result.size) if payload else f"{result.size:,} bytes"))
+        fields.append(("result", result_text(result.value, result.size) if payload else f"{result.size:,} bytes"))
     output.fields(fields, whole=True)
     _block("timeline", _timeline(info.timeline or (), steps, payload=payload))
     _block("flow", [_flow_line(part, job.id) for part in flow])
@@ -299,8 +300,12 @@ def _envelope_json(envelope: Envelope | str | None, *, payload: bool) -> object:
     return known | {"args": envelope.args, "kwargs": envelope.kwargs, "meta": envelope.meta} if payload else known
 
 
+def _stored_text(stored: bytes) -> str:
+    return without_unset(stored).decode("utf-8", "replace")
+
+
 def _children_json(children: Children, *, values: bool) -> dict[str, object]:
-    listed = {child: value.decode("utf-8", "replace") if values else None for child, value in children.some.items()}
+    listed = {child: _stored_text(value) if values else None for child, value in children.some.items()}
     return {"total": children.total, "children": listed}
 
 
@@ -336,5 +341,5 @@ def details_json(
     if payload and steps:
         document["step_values"] = {f"{step.kind}:{step.name}": payload_text(step.value, 0) for step in steps}
     if payload and details.result_ms is not None:
-        document["result"] = details.result.text
+        document["result"] = _stored_text(details.result.value)
     return document | payload_json(field.value, field.size) if payload and field else document

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from echomq.app.inspect import values
 from echomq.app.inspect.jobs import JobInfo, described
 from echomq.app.inspect.waiting.row_words import short_why, state_word
+from echomq.app.payload.return_values import unset_bytes
 from echomq.cli import output
 from echomq.identity.text import first_line
 from echomq.identity.times import format_duration, utc_text
@@ -55,7 +56,7 @@ def _cells(job: JobView, info: JobInfo) -> dict[str, str]:
         "completed": utc_text(job.finished_ms),
         ">took": format_duration(job.finished_ms and job.started_ms and job.finished_ms - job.started_ms),
         "worker": info.worker or "-",
-        "result": payload_text(job.result, job.result_bytes) or "-",
+        "result": result_text(job.result, job.result_bytes) or "-",
         ">age": format_duration(job.age_ms),
         ">due": "-" if job.due_ms is None else relative_time(job, job.due_ms),
         ">running for": format_duration(job.started_ms and max(0, job.now_ms - job.started_ms)),
@@ -90,6 +91,12 @@ def info_json(info: JobInfo, *, payload: bool) -> dict[str, object]:
 def payload_text(payload: bytes, size: int) -> str:
     more = f"... ({size:,} bytes)" if len(payload) < size else ""
     return payload.decode("utf-8", "backslashreplace") + more
+
+
+def result_text(stored: bytes, size: int) -> str:
+    """Like `payload_text`, but omit the prefix that lists a result's unset fields and dtypes."""
+    skipped = unset_bytes(stored)
+    return payload_text(stored[skipped:], size - skipped)
 
 
 def payload_json(payload: bytes, size: int) -> dict[str, object]:

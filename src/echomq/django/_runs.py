@@ -18,6 +18,7 @@ from echomq.app.jobs.job_context import JobContext, check_return, current_job, e
 from echomq.app.jobs.retry_snooze_discard import Discard
 from echomq.app.jobs.returned_values import afinished, finished
 from echomq.app.payload.depends import signature_of
+from echomq.app.payload.return_values import UnusableResult
 from echomq.django._app import mq, sender_of_signals
 from echomq.django._framework import base, has_receivers, signals
 from echomq.django._results import as_sent, as_stored, for_signals, result_of, update
@@ -72,6 +73,8 @@ class _Run:
     def returned(self, value: object) -> object:
         """Check that the task may succeed, and return the value to store as its result."""
         check_return(self._job)
+        if type(value) is UnusableResult:  # the task has resumed from a cursor, and lacks its first items
+            return value
         try:
             return as_stored(value)
         except Exception as error:

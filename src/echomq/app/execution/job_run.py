@@ -111,7 +111,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
             with _creating_memo:
                 self.memo_state = self.memo_state or MemoState(self.claimed.id, self.began)
         active = token if isinstance(token, ActiveJob) and token.run is self else None
-        return Memo(self.job.mq, self.job.name, self.queue, self.claimed, active, self.memo_state, self.sessions)
+        return Memo(self.job.mq, self.queue, self.claimed, active, self.memo_state, self.sessions)
 
     def used_memo(self) -> MemoState | None:
         """See `ContextSource`."""

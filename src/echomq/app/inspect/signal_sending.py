@@ -17,7 +17,7 @@ from echomq.app.inspect.overview import envelope_of
 from echomq.app.inspect.waiting.row_words import wait_words
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.exact_decimals import with_all_digits
-from echomq.app.payload.memo_values import ValueWithUnset, defined_signal
+from echomq.app.payload.memo_values import SignalValue, defined_signal
 from echomq.app.payload.return_types import converter_for
 from echomq.app.payload.user_codecs import Codecs
 from echomq.app.payload.value_errors import reason_without_value
@@ -94,7 +94,7 @@ class Sending:
             value = with_all_digits(converter, text, converter.decode(plain))
         except Exception as error:  # noqa: BLE001  (a model's own checks may raise anything)
             raise InvalidInputError(f"the value must be {self.type_words}: {reason_without_value(error)}") from None
-        return ValueWithUnset(f"signal {self.name!r}", self.kind, self.codecs, self.max_bytes).stored(value)[0]
+        return SignalValue(f"signal {self.name!r}", self.kind, self.codecs, self.max_bytes).stored(value)[0]
 
     def send(self, value: bytes) -> Plan[None]:
         """Send an `encoded` value. Raises `NotTakenError`, or `StateError` if the job's memo would get too large."""

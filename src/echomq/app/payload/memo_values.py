@@ -99,7 +99,7 @@ class ItemValue(MemoValue):
     _encode_as_input = staticmethod(encode_as_input_and_output)
 
 
-class ValueWithUnset(MemoValue):
+class SignalValue(MemoValue):
     """Encodes a signal's value. Like an argument, it is refused if it would lose something."""
 
     def stored(self, value: object) -> tuple[bytes, Any]:
@@ -117,4 +117,4 @@ def signal_value(signal: Signal[T], value: T, codecs: Codecs, max_bytes: int) ->
         raise SerializationError(
             f"{what} cannot have the value None, because receive() returns None on a timeout: send True instead"
         )
-    return ValueWithUnset(what, signal.kind, codecs, max_bytes).stored(value)[0]
+    return SignalValue(what, signal.kind, codecs, max_bytes).stored(value)[0]

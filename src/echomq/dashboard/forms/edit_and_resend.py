@@ -18,7 +18,7 @@ from echomq.app.inspect.jobs import info_of_details
 from echomq.app.inspect.overview import envelope_of
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope, write_envelope
-from echomq.app.payload.unset_fields import Unset
+from echomq.app.payload.unset_fields import DTYPE, Unset
 from echomq.dashboard.arguments import writer
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
@@ -73,8 +73,9 @@ def send(visit: Visit) -> str:
     mq, (call, seen) = visit.mq, _original(visit)
     try:
         edited = _by_position(visit, call, msgspec.json.decode(visit.param("call"), type=_Form))
+        unset = _still_unset(visit, call, edited)
         if function := mq.names.get(call.job):
-            function.arguments.decode_arguments(list(edited.args), dict(edited.kwargs))
+            function.arguments.decode_arguments(list(edited.args), dict(edited.kwargs), unset)
     except (msgspec.DecodeError, RecursionError, EnvelopeError) as error:
         raise InvalidInputError(f"nothing was sent: {error}; go back and correct the arguments") from None
     job = mq.run(info_of_details(seen))
@@ -83,7 +84,7 @@ def send(visit: Visit) -> str:
             f"nothing was sent, because the name of the job's lane {job.lane} is not stored: send the copy from "
             "Python, with the module echomq.lanes"
         )
-    kept, unset = copied(call, Place.ENVELOPE), _still_unset(visit, call, edited)
+    kept = copied(call, Place.ENVELOPE)
     payload = write_envelope(
         call.job, edited.args, edited.kwargs, kept, codec=mq.codecs.first, max_bytes=mq.max_payload, unset=unset
     )
@@ -119,8 +120,11 @@ def _still_unset(visit: Visit, call: Envelope, edited: _Edited) -> Unset:
 
 
 def _is_unchanged(key: str, old: dict[str, Any], new: dict[str, Any]) -> bool:
-    """Whether an edit kept a field's value. A field that is omitted, or sent under another key, may have changed."""
-    return key in old and key in new and old[key] == new[key]
+    """Whether an edit kept a field's value. A field that is omitted, or sent under another key, may have changed.
+
+    An array keeps its dtype, whatever its new numbers.
+    """
+    return key.startswith(DTYPE) or (key in old and key in new and old[key] == new[key])
 
 
 def _function(visit: Visit, call: Envelope) -> JobFunction[..., Any] | None:

@@ -78,6 +78,13 @@ class Uncommitted(InTransaction):
         assert (refreshed(failing).status, next(iter(mq.handle(failing.id).stream()))) == ("FAILED", "first")
         assert refreshed(awaited).return_value == [*mq.handle(awaited.id).stream()] == ["first"]
 
+    def test_generator_task_that_lacks_its_first_items_succeeds_without_a_result(self):
+        with self.captureOnCommitCallbacks(execute=True):
+            result = tasks.exports.enqueue()
+        drain(retries=True)
+        info = mq.handle(result.id).info()
+        assert (info.state, "resumed from cursor 'rows'" in info.error) == ("completed", True)
+
     def test_drain_respects_ordered_lanes_and_hours(self):
         with self.captureOnCommitCallbacks(execute=True):
             results = [tasks.book.enqueue(17, "first"), tasks.book.enqueue(17, "second"), tasks.next_week.enqueue()]

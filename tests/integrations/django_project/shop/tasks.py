@@ -354,6 +354,14 @@ def names():
     raise OSError
 
 
+@task(max_attempts=2, backoff=0)
+def exports():
+    if not (done := current_job().cursor("rows", 0)).value:
+        yield 1
+        done.save(1)
+        raise OSError
+
+
 @task
 async def anames():
     async for group in Group.objects.all():

@@ -13,7 +13,7 @@ from echomq.app.errors import EnvelopeError
 from echomq.app.inspect.arguments import ValueWriter
 from echomq.app.payload.encoding import decode
 from echomq.app.payload.placeholders import placeholders_of
-from echomq.app.payload.return_values import CODED
+from echomq.app.payload.return_values import is_coded
 from echomq.protocol.views.job_details import Field
 from echomq.protocol.views.job_view import JobView
 
@@ -48,7 +48,7 @@ def _shown(job: JobView, writer: ValueWriter, with_wait: bool) -> Iterator[str]:
     yield from (job.id, job.own_id or "", job.last_error or "")
     if with_wait and job.waits:
         yield from (job.waits, job.waits.replace(":", " ", 1))
-    if job.result and (writer.codecs or not job.result.startswith(CODED)):
+    if job.result and (writer.codecs or not is_coded(job.result)):
         yield writer.result(Field(job.result_bytes, job.result))
     try:
         call = writer.opened(decode(job.payload))

@@ -72,12 +72,11 @@ _enclosing_steps: Final[ContextVar[frozenset[str]]] = ContextVar("echomq_steps",
 class Memo:
     """Gives a `JobContext` access to its run's memo. `active` is None in eager mode."""
 
-    __slots__ = ("_active", "_claimed", "_name", "_sessions", "_state", "entries", "id", "mq", "queue")
+    __slots__ = ("_active", "_claimed", "_sessions", "_state", "entries", "id", "mq", "queue")
 
     def __init__(
         self,
         mq: Client,
-        name: str,
         queue: str,
         claimed: Claimed,
         active: ActiveJob | None,
@@ -86,7 +85,6 @@ class Memo:
     ) -> None:
         self.mq, self.queue, self.id, self.entries = mq, queue, claimed.id, state.entries
         self._claimed, self._active, self._state, self._sessions = claimed, active, state, sessions
-        self._name = name
 
     @property
     def _token(self) -> int:
