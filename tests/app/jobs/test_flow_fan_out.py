@@ -12,6 +12,7 @@ import pytest
 from echomq import (
     EchoMQ,
     InvalidInputError,
+    JobFailed,
     State,
     admin,
     chain,
@@ -19,13 +20,15 @@ from echomq import (
     flow,
     flows,
     group,
+    jobs,
     may_fail,
+    mint,
     previous,
     results,
 )
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs.audit import audit
-from echomq.protocol.verbs.flows import finish_interrupted
+from echomq.protocol.verbs.flows import Node, finish_interrupted
 from support.apps import burst, nodes_of
 from support.servers import Server
 
@@ -148,6 +151,46 @@ def test_worker_finishes_adding_a_flow_after_its_sender_dies(
     mq.run(finish_interrupted(queue))
     burst(mq)
     assert [mq.handle(node.id, queue=node.queue).get(10) for node in nodes] == [3, 3]
+
+
+@pytest.mark.slow
+def test_result_that_exceeds_64_mib_for_all_members_kills_only_those_that_take_it(
+    mq: EchoMQ, shop: SimpleNamespace
+) -> None:
+    download = mq.job(name="download")(lambda: "x" * 1_000_000)
+    measure = mq.job(name="measure")(lambda text: len(text))
+    takers = measure.s(previous()), measure.options(queue=shop.far.queue).s(previous())
+    sent = chain(download.s(), group(*takers, *(shop.far.s(n, 1) for n in range(66)))).enqueue()
+    burst(mq)
+    why = "could not be kept, because it is 1000002 bytes for each of 68 jobs, and at most 64 MiB are allowed in all"
+    for taker in sent[:2]:
+        with pytest.raises(JobFailed, match=why):
+            taker.get(10)
+    assert [member.get(10) for member in sent[2:]] == list(range(1, 67))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("payload", "size", "is_copied"),
+    [
+        (b'{"v":1,"job":"download"}', 2**20, True),
+        (b'{"v":1,"job":"download"}', 2**20 + 1, False),
+        (b"no envelope", 2**20 + 1, True),
+    ],
+)
+def test_only_the_result_of_a_job_with_an_envelope_is_replaced_beyond_64_mib(
+    mq: EchoMQ, queue: str, payload: bytes, size: int, is_copied: bool
+) -> None:
+    mq.job(name="download")(lambda: None)
+    first, child, result = mint(), mint(), b'"%b"' % (b"x" * (size - 2))
+    others = [Node(queue, mint(), b"p", shares_child=True) for _ in range(63)]
+    mq.run(flows.add_bulk([Node(queue, first, b"p", (Node(queue, child, payload),)), *others]))
+    (claimed,) = mq.run(jobs.claim_many(queue, 1)).jobs
+    mq.run(jobs.complete(queue, child, claimed.token, result=result, result_ttl_ms=60_000))
+    mq.run(flows.deliver(mq.run(flows.outbox(queue))[0]))
+    (copy,) = {mq.run(flows.children_values(queue, parent))[child] for parent in (first, others[0].id)}
+    assert (copy == result, copy.startswith(b"!")) == (is_copied, not is_copied)
+    assert len(mq.handle(child).get(10)) == size - 2, "the child keeps its own result"
 
 
 def test_oversized_too_deep_or_ambiguous_chain_is_rejected(mq: EchoMQ) -> None:

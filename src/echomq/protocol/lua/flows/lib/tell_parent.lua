@@ -124,13 +124,29 @@ end
 -- Iterate over a job's additional parents, given its row's `also` field. Yields each parent's queue and id.
 local function further_parents(also) return string.gmatch(also or '', '([^%z]+)%z([^%z]+)') end
 
+-- Return what the parents of a shared child get. Each parent stores its own copy of the result, even on a full server.
+-- So beyond 64 MiB in all, they get the marker of a result that was not kept (protocol §13). Only the result of a job
+-- with an envelope can have that marker, so any other result is always copied.
+local function shared_result(id, also, result)
+  local copies = 1
+  for _ in further_parents(also) do copies = copies + 1 end
+  if #result * copies <= 64 * 1024 * 1024 then return result end
+  if not name_in_envelope(redis.call('HGET', row_of(id), 'payload') or '') then return result end
+  local marker = '!because it is %d bytes for each of %d jobs, and at most 64 MiB are allowed in all: '
+    .. 'store it elsewhere and return its id'
+  return string.format(marker, #result, copies)
+end
+
 -- Notify a job's parents that it has completed. Returns whether a notice was added to the outbox.
 local function tell_parent_done(id, parent, queue, result)
   local function leave_notice(its_queue, its_id)
     redis.call('RPUSH', base .. 'flow:outbox', table.concat({ its_queue, its_id, id, result }, '\0'))
   end
   local also = redis.call('HGET', row_of(id), 'also')
-  if also then redis.call('LLEN', base .. 'flow:outbox') end
+  if also then
+    redis.call('LLEN', base .. 'flow:outbox')
+    result = shared_result(id, also, result)
+  end
   if queue then leave_notice(queue, parent) else child_done(parent, id, result) end
   for its_queue, its_id in further_parents(also) do leave_notice(its_queue, its_id) end
   return queue or also
