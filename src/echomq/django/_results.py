@@ -7,14 +7,14 @@ import json
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import fields
+from dataclasses import dataclass, fields
 from datetime import datetime, timedelta
-from typing import Any, Final, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar, cast
 
 from django.conf import settings
 from django.utils import timezone
 
-from echomq.app.errors import split_traceback
+from echomq.app.errors import ResultError, split_traceback
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo
 from echomq.app.payload.extra_types import is_lazy_text
 from echomq.django._app import ALIAS, mq
@@ -38,6 +38,29 @@ META: Final = "django"
 
 A worker could not otherwise recover these options.
 """
+
+
+@dataclass(frozen=True, slots=True)
+class NotKept:
+    """Stands for a return value that could not be stored, in the field that `TaskResult.refresh()` copies."""
+
+    message: str
+
+
+if TYPE_CHECKING:  # Django's class is generic only in its stubs
+    TaskResult = base.TaskResult
+else:
+
+    class TaskResult(base.TaskResult):
+        """Django's `TaskResult`, whose `return_value` raises `ResultError` if the value could not be stored."""
+
+        __slots__ = ()
+
+        @property
+        def return_value(self) -> object:
+            if isinstance(value := super().return_value, NotKept):
+                raise ResultError(value.message)
+            return value
 
 
 def as_json(value: object, write: Callable[[Any], str | bytes] = json.dumps) -> Any:
@@ -117,7 +140,7 @@ def result_of(task: base.Task[P, R], info: JobInfo) -> base.TaskResult[P, R]:
     if info.state in (State.ACTIVE, State.COMPLETED):
         starts.append(info.started)
         workers.append(info.worker or "")
-    result = base.TaskResult(
+    result = TaskResult(
         task=task,
         id=info.id,
         status=_STATUSES.get(info.state, base.TaskResultStatus.READY),
@@ -131,7 +154,8 @@ def result_of(task: base.Task[P, R], info: JobInfo) -> base.TaskResult[P, R]:
         errors=_errors(info) if failed or info.error else [],
         worker_ids=workers,
     )
-    update(result, _return_value=info.result)
+    has_no_value = info.state is State.COMPLETED and info.error is not None
+    update(result, _return_value=NotKept(f"job {info.id}: {info.error}") if has_no_value else info.result)
     return result
 
 

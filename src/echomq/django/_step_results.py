@@ -6,11 +6,11 @@ import sys
 from datetime import datetime
 from typing import Any, Final
 
-from echomq.app.errors import SerializationError
+from echomq.app.errors import ResultError, SerializationError
 from echomq.app.jobs.resuming.step_values import NamedType
 from echomq.django._framework import RESULT_CLASSES, TASK_CLASSES, base
 from echomq.django._modules import import_module_of
-from echomq.django._results import changed, choices_of, update, with_choices
+from echomq.django._results import NotKept, TaskResult, changed, choices_of, update, with_choices
 from echomq.django._tasks import task_named
 
 _TIMES: Final = ("enqueued_at", "started_at", "last_attempted_at", "finished_at")
@@ -25,8 +25,15 @@ def _to_json(result: Any) -> dict[str, Any]:
         "task": {"path": task.module_path, "queue_name": task.queue_name, **choices_of(task)},
         "status": str(result.status),
         "errors": [[error.exception_class_path, error.traceback] for error in result.errors],
-        "return_value": result.return_value if result.status == "SUCCESSFUL" else None,
+        **_return_fields(result),
     }
+
+
+def _return_fields(result: Any) -> dict[str, Any]:
+    try:
+        return {"return_value": result.return_value if result.status == "SUCCESSFUL" else None}
+    except ResultError as error:
+        return {"return_value": None, "result_error": str(error)}  # earlier releases need the first field
 
 
 def _find_task(path: str) -> Any:
@@ -49,14 +56,15 @@ def _from_json(stored: dict[str, Any]) -> base.TaskResult[..., Any]:
     task = task_named(sent["path"]) or _find_task(sent["path"])
     fields = {name: stored[name] for name in _PLAIN}
     fields |= {name: stored[name] and datetime.fromisoformat(stored[name]) for name in _TIMES}
-    result = base.TaskResult(
+    result = TaskResult(
         task=with_choices(changed(task, backend=stored["backend"], queue_name=sent["queue_name"]), sent),
         status=base.TaskResultStatus(stored["status"]),
         errors=[base.TaskError(exception_class_path=path, traceback=text) for path, text in stored["errors"]],
         **fields,
     )
-    update(result, _return_value=stored["return_value"])
+    why = stored.get("result_error")
+    update(result, _return_value=stored["return_value"] if why is None else NotKept(why))
     return result
 
 
-TASK_RESULT: Final = NamedType("TaskResult", RESULT_CLASSES, _to_json, _from_json)
+TASK_RESULT: Final = NamedType("TaskResult", (*RESULT_CLASSES, TaskResult), _to_json, _from_json)

@@ -29,6 +29,7 @@ import echomq.django
 from cases.base import Committing, refreshed
 from echomq import EchoMQ, JobCancelled, JobFailed, mint
 from echomq.django import drain, mq
+from echomq.errors import ResultError
 
 
 def with_options(**options):
@@ -184,6 +185,42 @@ class Results(Committing):
             drain()
             assert (refreshed(result).status, result.attempts) == ("FAILED", 1)
             assert "return value cannot be stored" in result.errors[0].traceback
+
+    def test_return_value_that_is_too_large_to_store_raises_result_error(self):
+        result = tasks.returns_too_much.enqueue()
+        drain(raise_errors=True)
+        found = tasks.returns_too_much.get_result(result.id)
+        assert (refreshed(result).status, result.errors, result) == ("SUCCESSFUL", [], found)
+        with mq.eager():
+            eager = tasks.returns_too_much.enqueue()
+        for each in (result, found, eager, pickle.loads(pickle.dumps(found))):
+            with pytest.raises(ResultError, match=f"job {each.id}: .* could not be kept, .*max_payload"):
+                _ = each.return_value
+
+    def test_result_without_its_return_value_can_be_the_value_of_a_step(self):
+        result = tasks.returns_too_much.enqueue()
+        drain(raise_errors=True)
+        tasks.reads_as_a_step.enqueue(result.id)
+        drain(raise_errors=True)
+        mq.clock.advance(hours=1)
+        drain(raise_errors=True)
+        assert tasks.ran == [refreshed(result)] * 2
+        with pytest.raises(ResultError, match="max_payload"):
+            _ = tasks.ran[1].return_value
+
+    def test_result_in_a_signal_never_has_none_for_a_value_that_is_too_large(self):
+        heard = []
+
+        def receive(task_result, **_):
+            heard.append(task_result)
+
+        signals.task_finished.connect(receive)
+        self.addCleanup(signals.task_finished.disconnect, receive)
+        tasks.returns_too_much.enqueue()
+        drain(raise_errors=True)
+        assert len(heard[0].return_value) == 2_000_000
+        with pytest.raises(ResultError, match="max_payload"):
+            _ = refreshed(heard[0]).return_value
 
     def test_enqueue_as_a_step_sends_the_task_only_once(self):
         for sender, steps in ((tasks.sends_as_steps, 2), (tasks.asends_as_a_step, 1)):

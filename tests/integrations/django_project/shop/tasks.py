@@ -142,6 +142,17 @@ def sends_as_steps():
 
 
 @task
+def returns_too_much():
+    return "x" * 2_000_000
+
+
+@task
+def reads_as_a_step(result_id):
+    ran.append(current_job().step("read", returns_too_much.get_result, result_id))
+    current_job().sleep("nap", hours=1)
+
+
+@task
 async def asends_as_a_step():
     ran.append(await current_job().astep("mail", echo.aenqueue, "astep"))
     await current_job().asleep("nap", hours=1)
