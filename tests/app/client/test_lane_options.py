@@ -208,7 +208,7 @@ def test_schedule_queues_only_one_run_while_its_lane_is_paused(mq: EchoMQ, serve
         assert mq.lane("acme").depth() == 1
 
 
-def test_a_callback_cannot_have_lane_by(mq: EchoMQ, server: Server, caplog: pytest.LogCaptureFixture) -> None:
+def test_callback_with_lane_by_is_refused_wherever_its_code_is_known(mq: EchoMQ, server: Server) -> None:
     @mq.job(name="alert", lane_by="team", lane_rate="1/1m")
     def alert(failure: Failure, team: str = "ops") -> None: ...
 
@@ -225,12 +225,9 @@ def test_a_callback_cannot_have_lane_by(mq: EchoMQ, server: Server, caplog: pyte
         with pytest.raises(JobDefinitionError, match=refusal):
             fails.options(on_dead=given)
     with EchoMQ(server.url, default_queue=mq.default_queue) as sender:
-        sender.remote("fails").options(on_dead="alert").enqueue()
         sender.remote("alert", lane_by="team", lane_rate="1/1m")
         with pytest.raises(JobDefinitionError, match=refusal):
             sender.remote("fails").options(on_dead="alert")
-    burst(mq)
-    assert (refusal in caplog.text, mq.queue(mq.default_queue).info().completed) == (True, 0)
     mq.job(name="by name", on_dead="alert")(lambda: None)
     with pytest.raises(JobDefinitionError, match=refusal):
         burst(mq)

@@ -8,10 +8,26 @@ from contextlib import nullcontext
 from datetime import timedelta
 from typing import Any
 
+import msgspec
+import pydantic
 import pytest
 
-from echomq import Cancel, Discard, EchoMQ, Every, Failure, Snooze, Success, Worker, chain, current_job, jobs, may_fail
-from echomq.errors import JobDefinitionError
+from echomq import (
+    Cancel,
+    Discard,
+    EchoMQ,
+    Every,
+    Failure,
+    Snooze,
+    Success,
+    Worker,
+    chain,
+    current_job,
+    jobs,
+    may_fail,
+    mint,
+)
+from echomq.errors import JobDefinitionError, ResultError
 from echomq.protocol.keys import keys
 from support.apps import burst, envelope, orphaned
 from support.servers import Server, wait_until
@@ -216,17 +232,93 @@ def test_unannotated_callback_receives_a_plain_dict(mq: EchoMQ, queue: str) -> N
     assert seen[0]["result"] == {"a": 1}
 
 
-def test_record_over_max_payload_omits_result_and_arguments(server: Server, queue: str) -> None:
-    seen: list[Success] = []
-    with EchoMQ(server.url, default_queue=queue, max_payload=2_000) as mq:
+@pytest.mark.parametrize("host", ["worker", "eager"])
+@pytest.mark.parametrize("suffix", ["", "-other"], ids=["same queue", "other queue"])
+def test_large_arguments_and_a_large_result_reach_the_callback_whole(
+    mq: EchoMQ, queue: str, host: str, suffix: str
+) -> None:
+    seen, text = [], "x" * 600_000
+    archive = mq.job(name="archive", queue=queue + suffix)(lambda success: seen.append(success))
+    with mq.eager() if host == "eager" else nullcontext():
+        mq.job(name="work", on_success=archive)(lambda text: text.upper()).enqueue(text)
+        if host == "worker":
+            burst(mq)
+    assert [(each["args"], each["result"]) == ([text], text.upper()) for each in seen] == [True]
 
-        @mq.job(name="success")
-        def success(reported: Success) -> None:
-            seen.append(reported)
 
-        job = mq.job(name="work", on_success=success)(lambda text: text).enqueue("x" * 1_500)
+@pytest.mark.parametrize("host", ["worker", "eager"])
+@pytest.mark.parametrize(("make", "why"), [(set, "set: a set arrives as"), (lambda: "x" * 2_000_000, "max_payload")])
+def test_reading_a_result_that_could_not_be_stored_raises_result_error(
+    mq: EchoMQ, received: list[Any], host: str, make: Callable[[], object], why: str
+) -> None:
+    with mq.eager() if host == "eager" else nullcontext():
+        job = followed(mq, lambda n: make()).enqueue(5)
+        if host == "worker":
+            burst(mq)
+    (success,) = received
+    assert (success.id, success.args, why in success.result_error) == (job.id, [5], True)
+    with pytest.raises(ResultError, match=f"job {job.id}: it is done, but its result could not be kept, .*{why}"):
+        _ = success.result
+
+
+def test_success_without_its_result_can_be_shown_compared_and_sent_on(mq: EchoMQ, received: list[Any]) -> None:
+    success = Success(mint(), "work", "queue", 1, result_error="too large")
+    assert "result_error='too large'" in repr(success)
+    assert msgspec.convert(msgspec.to_builtins(success), Success) == success
+    followed(mq, lambda: None)
+    mq.jobs["success"].enqueue(success)
+    burst(mq)
+    assert received == [success]
+
+
+def test_dict_has_either_the_result_or_the_reason_why_it_was_not_stored(mq: EchoMQ) -> None:
+    seen = []
+    keys_of = mq.job(name="keys")(lambda success: seen.append(success.keys() & {"result", "result_error"}))
+    for body in (lambda: None, lambda: {1}):
+        mq.job(name=f"work{len(seen)}", on_success=keys_of)(body).enqueue()
         burst(mq)
-    assert seen == [Success(job.id, "work", queue, 1)]
+    assert seen == [{"result"}, {"result_error"}]
+
+
+class StrictSuccess(pydantic.BaseModel, extra="forbid"):
+    type: str
+    id: str
+    name: str
+    queue: str
+    attempt: int
+    result: Any
+    args: Any
+    kwargs: Any
+    meta: Any
+
+
+def test_callback_may_take_a_model_that_forbids_other_fields(mq: EchoMQ) -> None:
+    seen = []
+
+    @mq.job(name="strict")
+    def strict(success: StrictSuccess) -> None:
+        seen.append(success.result)
+
+    mq.job(name="work", on_success=strict)(lambda: 3).enqueue()
+    burst(mq)
+    assert seen == [3]
+
+
+@pytest.mark.parametrize(("prefix", "lane"), [(None, "alert"), ("teams", "teams:alert")])
+def test_callback_with_lane_by_that_a_sender_gives_by_name_runs_in_a_lane_of_its_own(
+    mq: EchoMQ, server: Server, queue: str, prefix: str | None, lane: str
+) -> None:
+    lanes = []
+
+    @mq.job(name="alert", lane=prefix, lane_by="team", lane_rate="1/1h")
+    def alert(success: Success, team: str = "ops") -> None:
+        lanes.append(current_job().lane)
+
+    mq.job(name="work")(lambda: None)
+    with EchoMQ(server.url, default_queue=queue) as sender:
+        sender.enqueue_many([sender.remote("work").options(on_success="alert").s()] * 2)
+    burst(mq)
+    assert (lanes, mq.lane(lane).depth()) == ([mq.lane(lane).id], 1), "the lane's rate holds the second callback back"
 
 
 def test_a_callback_may_have_callbacks(mq: EchoMQ) -> None:

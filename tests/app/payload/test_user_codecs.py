@@ -261,7 +261,7 @@ def test_callback_unknown_to_the_worker_is_still_encoded_by_the_codec(server: Se
     assert [(each.name, each.args) for each in buried] == [("work", ["x marks the spot"])]
 
 
-def test_callback_unknown_to_the_worker_drops_its_args_to_fit_max_payload(server: Server, queue: str) -> None:
+def test_callback_unknown_to_the_worker_keeps_its_args_beyond_max_payload(server: Server, queue: str) -> None:
     with app(server, queue, max_payload=2_000) as mq:
         mq.job(name="work", on_dead="buried")(lambda text: None)
         orphaned(mq.jobs["work"].s("x" * 1_850))
@@ -270,7 +270,7 @@ def test_callback_unknown_to_the_worker_drops_its_args_to_fit_max_payload(server
         burst(mq, unknown_patience=timedelta(hours=1))
         ((_, waits),) = mq.run(job_walk.read(queue, "scheduled", count=100)).jobs
     (told,) = json.loads(waits.payload)["args"]
-    assert (told["name"], told["args"]) == ("work", None)
+    assert (told["name"], told["args"]) == ("work", ["x" * 1_850])
 
 
 def test_info_decodes_arguments_only_on_request(server: Server, queue: str) -> None:

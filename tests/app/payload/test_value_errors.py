@@ -276,7 +276,7 @@ def test_no_secret_of_an_encrypted_run_is_on_the_server_or_in_the_log(
         assert SECRET not in repr(vars(record))
 
 
-def test_callback_validation_error_omits_the_value_from_the_log(
+def test_callback_that_cannot_take_its_argument_is_dead_with_an_error_that_omits_the_value(
     server: Server, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     with EchoMQ(server.url, default_queue=queue, codec=Sealed()) as mq:
@@ -288,6 +288,7 @@ def test_callback_validation_error_omits_the_value_from_the_log(
         def work(value: str) -> None: ...
 
         work.enqueue(SECRET)
-        burst(mq)
-    assert "could not enqueue its callback alert: 1 validation error for Narrow: args.0 (int_parsing)" in caplog.text
-    assert SECRET not in caplog.text
+        burst(mq, unknown_patience=timedelta(0))
+        (dead,) = mq.inspect.jobs(queue, state="dead")
+    assert (dead.name, "args.0 (int_parsing)" in dead.error) == ("alert", True)
+    assert SECRET not in dead.error + caplog.text

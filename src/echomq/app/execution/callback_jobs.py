@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -16,22 +15,17 @@ from echomq.app.client.receipts import receipt_of, with_token
 from echomq.app.client.send_options import NO_OPTIONS, SendOptions, stored_options
 from echomq.app.client.sending import asend
 from echomq.app.client.server_clock import QueueClock
-from echomq.app.errors import EnvelopeError, JobDefinitionError
-from echomq.app.jobs.callback_arguments import Failure, Success
+from echomq.app.errors import EnvelopeError, JobDefinitionError, ResultError
+from echomq.app.jobs.callback_arguments import Failure, Success, as_argument
 from echomq.app.jobs.decorator_options import Callbacks
 from echomq.app.jobs.job_function import JobFunction
-from echomq.app.payload.encoding import Envelope, decode, decode_body, encode, name_in, write_envelope
+from echomq.app.payload.encoding import Envelope, decode, decode_body, name_in, write_envelope
+from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.value_errors import reason_without_value
 from echomq.identity.minter import mint
-from echomq.protocol.errors import (
-    EchoMQError,
-    InvalidInputError,
-    PayloadTooLargeError,
-    last_attempt,
-    stems_from_cancellation,
-)
+from echomq.protocol.errors import EchoMQError, InvalidInputError, last_attempt, stems_from_cancellation
 from echomq.protocol.replies import Claimed
-from echomq.protocol.validation import MAX_PRIORITY, payload_of
+from echomq.protocol.validation import MAX_PAYLOAD, MAX_PRIORITY, payload_of
 from echomq.protocol.verbs.callbacks import Callback, OwedCallback
 from echomq.runtime.error_text import one_line
 from echomq.runtime.outcomes import Bury, Done, Forwarded, Later, Outcome, Retry, is_last_attempt
@@ -83,8 +77,8 @@ class CallbackFactory:
         if isinstance(outcome, Done):
             if on_success.name is None:
                 return outcome
-            result = job.returns.plain(payload_of(outcome.result))
-            success = Success(claimed.id, job.name, queue, attempt, result, *_args_and_meta(job, envelope))
+            result, why = _result_or_error(job, payload_of(outcome.result))
+            success = Success(claimed.id, job.name, queue, attempt, result, *_args_and_meta(job, envelope), why)
             return replace(outcome, then=self._try_build_callback(on_success, success))
         if not isinstance(outcome, Retry | Bury):
             return outcome
@@ -149,18 +143,11 @@ class CallbackFactory:
         return Forwarded()
 
     def _try_build_callback(self, chosen: _CallbackChoice, record: Success | Failure) -> Callback | None:
-        """Build the callback job whose argument is `record`. If that fails, log the error and return None.
-
-        If the payload is too large, the finished job's arguments and result are left out of `record`.
-        """
+        """Build the callback job whose argument is `record`. If that fails, log the error and return None."""
         if (name := chosen.name) is None:
             return None
         try:
-            try:
-                return self._build_callback(name, chosen.options, record)
-            except PayloadTooLargeError:
-                omitted = {"args": None, "kwargs": None} | ({"result": None} if isinstance(record, Success) else {})
-                return self._build_callback(name, chosen.options, msgspec.structs.replace(record, **omitted))
+            return self._build_callback(name, chosen.options, record)
         except JobDefinitionError as error:
             log.error("%s: %s", record.id, one_line(error))
             return None
@@ -180,14 +167,20 @@ class CallbackFactory:
         if options.queue is None and defined is not None and defined.defaults.names_queue:
             options = msgspec.structs.replace(options, queue=defined.defaults.queue)
         name, queue = name if job is None else job.name, mq.full_queue_name(options.queue or record.queue)
+        if options.lane_by is not None:
+            # A sender without the callback's code could not refuse `lane_by`. No argument names a lane here, so the
+            # callback's name takes the argument's place.
+            lane = name if options.lane is None else f"{options.lane}:{name}"
+            options = msgspec.structs.replace(options, lane=lane, lane_by=None)
         options.check_callback("its callback", name)
         if mq.send_hooks:
             options = options.with_hook_meta(mq.send_hooks, name, queue, (record,))
         # One atomic server operation cannot write to two queues, so a callback for another queue is forwarded later.
         forwards = self._forwards and options.queue is not None and queue != record.queue
         more = {**options.envelope_fields, "forward": options.stored} if forwards else options.envelope_fields
-        write = partial(write_envelope, name) if job is None else partial(encode, job.arguments)
-        payload = write((msgspec.to_builtins(record),), {}, more, codec=mq.codecs.first, max_bytes=mq.max_payload)
+        # Nothing is checked here, since a refusal would lose the callback. The job's arguments and its result have each
+        # passed `max_payload`, and a callback that cannot take its argument becomes a dead job that can be retried.
+        payload = write_envelope(name, (as_argument(record),), {}, more, codec=mq.codecs.first, max_bytes=MAX_PAYLOAD)
         if forwards:
             return Callback(mint(), with_token(payload), {"priority": str(MAX_PRIORITY), **_MINTED})
         payload = options.with_expiry(payload, self._now_ms(record.queue))
@@ -200,6 +193,14 @@ def _choose_callback(keyword: str, envelope: Envelope, own: Callbacks) -> _Callb
         given: Any = envelope.callbacks
         return _CallbackChoice(name, given.get(keyword) if isinstance(envelope.callbacks, dict) else None)
     return _CallbackChoice(getattr(own, keyword), dict(own.options).get(keyword) if own.options else None)
+
+
+def _result_or_error(job: JobFunction[..., Any], stored: bytes) -> tuple[object, str | None]:
+    """Return `result` and `result_error` for a `Success`."""
+    try:
+        return ReturnValue(job.name, None, job.mq.codecs, 0).value(stored), None
+    except (ResultError, MemoryError) as error:
+        return None, str(error) or "it is done, but the worker had too little memory to read its result"
 
 
 def _args_and_meta(

@@ -10,9 +10,11 @@ when the job dies of its last failure, a `Discard`, expiry, expired leases or a 
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
+
+from echomq.app.errors import ResultError
 
 
 class Success(msgspec.Struct, frozen=True, tag_field="type", tag="success"):
@@ -27,13 +29,22 @@ class Success(msgspec.Struct, frozen=True, tag_field="type", tag="success"):
     attempt: int
     """The number of the attempt that succeeded, from 1."""
     result: Any = None
-    """The job's result as plain JSON, or None if that would exceed the payload limit."""
+    """The job's result as plain JSON. Reading it raises `ResultError` if the result could not be stored."""
     args: list[Any] | None = None
-    """The job's positional arguments as plain JSON, or None if they are too large."""
+    """The job's positional arguments as plain JSON, or None if the worker could not decode them."""
     kwargs: dict[str, Any] | None = None
-    """The job's keyword arguments as plain JSON, or None if they are too large."""
+    """The job's keyword arguments as plain JSON, or None if the worker could not decode them."""
     meta: dict[str, Any] | None = None
     """The `meta` that the job was sent with."""
+    result_error: str | None = None
+    """Why the result could not be stored, or None if it was. A dict has this key in place of `result`."""
+
+    if not TYPE_CHECKING:  # a type checker would take this method to mean that every attribute exists
+
+        def __getattribute__(self, name: str) -> object:
+            if name == "result" and self.result_error is not None:
+                raise ResultError(f"job {self.id}: {self.result_error}")
+            return super().__getattribute__(name)
 
 
 class Failure(msgspec.Struct, frozen=True, tag_field="type", tag="failure"):
@@ -54,17 +65,28 @@ class Failure(msgspec.Struct, frozen=True, tag_field="type", tag="failure"):
     retry_in_ms: int | None = None
     """The delay before the next attempt in milliseconds, or None if the job is dead."""
     args: list[Any] | None = None
-    """The job's positional arguments as plain JSON, or None if they are too large."""
+    """The job's positional arguments as plain JSON, or None if the worker could not decode them."""
     kwargs: dict[str, Any] | None = None
-    """The job's keyword arguments as plain JSON, or None if they are too large."""
+    """The job's keyword arguments as plain JSON, or None if the worker could not decode them."""
     meta: dict[str, Any] | None = None
     """The `meta` that the job was sent with."""
 
 
+def as_argument(record: Success | Failure) -> dict[str, Any]:
+    """Return a record as its callback's payload holds it. A `Success` has either `result` or `result_error`."""
+    fields: dict[str, Any] = msgspec.to_builtins(record)
+    if isinstance(record, Success):
+        del fields["result_error" if record.result_error is None else "result"]
+    return fields
+
+
 _FAILURE: Final = Failure("JOB00000000001", "job", "queue", 1, "error", True, None, [], {})
 RECORDS: Final = {
-    "on_success": Success("JOB00000000001", "job", "queue", 1, None, [], {}),
+    "on_success": Success("JOB00000000001", "job", "queue", 1, None, [], {}, result_error=cast("Any", msgspec.UNSET)),
     "on_failure": _FAILURE,
     "on_dead": _FAILURE,
 }
-"""The options that name a callback, each with a sample of its argument."""
+"""The options that name a callback, each with a sample of its argument.
+
+The sample's JSON leaves out `result_error`, as that of a job with a result does.
+"""
