@@ -7,9 +7,9 @@ import json
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, fields
+from dataclasses import fields
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar, cast
+from typing import Any, Final, ParamSpec, TypeVar, cast
 
 from django.conf import settings
 from django.utils import timezone
@@ -40,27 +40,19 @@ A worker could not otherwise recover these options.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class NotKept:
-    """Stands for a return value that could not be stored, in the field that `TaskResult.refresh()` copies."""
-
-    message: str
+class NotKept(str):
+    """Why a return value could not be stored. It takes the value's place, so that `TaskResult.refresh()` copies it."""
 
 
-if TYPE_CHECKING:  # Django's class is generic only in its stubs
-    TaskResult = base.TaskResult
-else:
+class TaskResult(base.TaskResult):  # type: ignore[type-arg]  # Django's class is generic only in its stubs
+    """Django's `TaskResult`, whose `return_value` raises `ResultError` if the value could not be stored."""
 
-    class TaskResult(base.TaskResult):
-        """Django's `TaskResult`, whose `return_value` raises `ResultError` if the value could not be stored."""
-
-        __slots__ = ()
-
-        @property
-        def return_value(self) -> object:
-            if isinstance(value := super().return_value, NotKept):
-                raise ResultError(value.message)
-            return value
+    @property
+    def return_value(self) -> Any:
+        value = cast("object", super().return_value)  # pyright: ignore[reportUnknownMemberType]
+        if isinstance(value, NotKept):
+            raise ResultError(value)
+        return value
 
 
 def as_json(value: object, write: Callable[[Any], str | bytes] = json.dumps) -> Any:

@@ -16,7 +16,7 @@ from echomq.app.client.send_options import NO_OPTIONS, SendOptions, stored_optio
 from echomq.app.client.sending import asend
 from echomq.app.client.server_clock import QueueClock
 from echomq.app.errors import EnvelopeError, JobDefinitionError, ResultError
-from echomq.app.jobs.callback_arguments import Failure, Success, as_argument
+from echomq.app.jobs.callback_arguments import Failure, Success
 from echomq.app.jobs.decorator_options import Callbacks
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope, decode, decode_body, name_in, write_envelope
@@ -178,9 +178,12 @@ class CallbackFactory:
         # One atomic server operation cannot write to two queues, so a callback for another queue is forwarded later.
         forwards = self._forwards and options.queue is not None and queue != record.queue
         more = {**options.envelope_fields, "forward": options.stored} if forwards else options.envelope_fields
+        argument = msgspec.to_builtins(record)
+        if isinstance(record, Success):  # so that a callback that takes a dict finds no None for a missing result
+            del argument["result_error" if record.result_error is None else "result"]
         # Nothing is checked here, since a refusal would lose the callback. The job's arguments and its result have each
         # passed `max_payload`, and a callback that cannot take its argument becomes a dead job that can be retried.
-        payload = write_envelope(name, (as_argument(record),), {}, more, codec=mq.codecs.first, max_bytes=MAX_PAYLOAD)
+        payload = write_envelope(name, (argument,), {}, more, codec=mq.codecs.first, max_bytes=MAX_PAYLOAD)
         if forwards:
             return Callback(mint(), with_token(payload), {"priority": str(MAX_PRIORITY), **_MINTED})
         payload = options.with_expiry(payload, self._now_ms(record.queue))

@@ -72,14 +72,6 @@ class Failure(msgspec.Struct, frozen=True, tag_field="type", tag="failure"):
     """The `meta` that the job was sent with."""
 
 
-def as_argument(record: Success | Failure) -> dict[str, Any]:
-    """Return a record as its callback's payload holds it. A `Success` has either `result` or `result_error`."""
-    fields: dict[str, Any] = msgspec.to_builtins(record)
-    if isinstance(record, Success):
-        del fields["result_error" if record.result_error is None else "result"]
-    return fields
-
-
 _FAILURE: Final = Failure("JOB00000000001", "job", "queue", 1, "error", True, None, [], {})
 RECORDS: Final = {
     "on_success": Success("JOB00000000001", "job", "queue", 1, None, [], {}, result_error=cast("Any", msgspec.UNSET)),
