@@ -321,6 +321,14 @@ def test_callback_with_lane_by_that_a_sender_gives_by_name_runs_in_a_lane_of_its
     assert (lanes, mq.lane(lane).depth()) == ([mq.lane(lane).id], 1), "the lane's rate holds the second callback back"
 
 
+def test_callback_without_lane_by_gets_no_lane_of_its_own(mq: EchoMQ) -> None:
+    lanes = []
+    mq.job(name="alert")(lambda success: lanes.append(current_job().lane))
+    mq.job(name="work", on_success="alert")(lambda: None).enqueue()
+    burst(mq)
+    assert lanes == [None]
+
+
 def test_a_callback_may_have_callbacks(mq: EchoMQ) -> None:
     seen: list[str] = []
 
