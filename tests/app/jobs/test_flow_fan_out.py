@@ -193,6 +193,13 @@ def test_only_the_result_of_a_job_with_an_envelope_is_replaced_beyond_64_mib(
     assert len(mq.handle(child).get(10)) == size - 2, "the child keeps its own result"
 
 
+@pytest.mark.slow
+def test_eager_mode_also_limits_the_copies_of_a_result(mq: EchoMQ) -> None:
+    download, take = mq.job(name="download")(lambda: "x" * 1_000_000), mq.job(name="take")(lambda value: None)
+    with mq.eager(), pytest.raises(JobFailed, match="1000002 bytes for each of 68 jobs"):
+        chain(download.s(), group(take.s(previous()), *[take.s(1)] * 67)).enqueue()[0].get(10)
+
+
 def test_oversized_too_deep_or_ambiguous_chain_is_rejected(mq: EchoMQ) -> None:
     step = mq.job(name="step")(lambda number=0: number)
     with pytest.raises(

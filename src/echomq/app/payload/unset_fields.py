@@ -21,6 +21,8 @@ from types import UnionType
 from typing import Any, Final, NamedTuple, TypeAlias, Union, cast, get_args, get_origin
 from uuid import UUID
 
+import msgspec
+
 from echomq.app.payload.arrays import is_numeric_array, needs_dtype
 from echomq.app.payload.json_values import field_names, is_equal, is_model
 
@@ -133,9 +135,9 @@ def parts_of(value: Any) -> Iterable[tuple[int | str, Any]]:
         return [(str(key.value if isinstance(key, Enum) else key), item) for key, item in value.items()]
     if issubclass(kind, Set):
         return enumerate(sorted(value, key=_sort_key))  # a set's order differs between processes
-    names = field_names(value) or []
-    keys = getattr(kind, "__struct_encode_fields__", names)
-    return [(key, getattr(value, name, None)) for name, key in zip(names, keys, strict=True)]
+    if issubclass(kind, msgspec.Struct):  # not by attribute, because reading `Success.result` may raise
+        return zip(kind.__struct_encode_fields__, msgspec.structs.astuple(value), strict=True)
+    return [(name, getattr(value, name, None)) for name in field_names(value) or ()]
 
 
 def without_root(value: Any) -> Any:

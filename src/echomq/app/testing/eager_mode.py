@@ -88,6 +88,7 @@ class EagerJob:
     result: bytes | None = None
     """The job's encoded return value, even if the job keeps no result."""
     children: Sequence[EagerJob] = ()
+    parents: int = 0
     may_fail: bool = False
     started: datetime | None = None
     finished: datetime | None = None
@@ -97,7 +98,9 @@ class EagerJob:
     def children_reply(self, call: Call[Any]) -> Reply:
         """Build the server's reply to a scan of the children's results, or of the dead children's errors."""
         if call.verb == "flow processed":
-            found = [(child.id, child.result) for child in self.children if child.result is not None]
+            found = [
+                (child.id, _copy_of(child.result, child.parents)) for child in self.children if child.result is not None
+            ]
         else:
             found = [(child.id, child.ending.error.encode()) for child in self.children if child.result is None]
         return [b"0", [word for child, value in found for word in (child.encode(), value)]]
@@ -340,6 +343,8 @@ class Eager(Trial):
             children = [add(*pair) for pair in zip(planned.job.children, node.children, strict=True)]
             job = self._add(node.queue, planned.payload, planned.job.options, node.id)
             job.children = children or shared.get(planned.shares, ())
+            for child in job.children:
+                child.parents += 1
             if planned.shares:
                 shared[planned.shares] = job.children
             job.ending, job.may_fail = _WAITING, planned.on_death is OnDeath.IGNORE
@@ -600,3 +605,11 @@ def _name_in(payload: bytes) -> str:
 
 def _text(arg: object) -> str:
     return str(arg, "utf-8") if isinstance(arg, bytes) else str(arg)
+
+
+def _copy_of(result: bytes, parents: int) -> bytes:
+    """Return what each parent gets of a child's result, as `shared_result` in `tell_parent.lua` does."""
+    if parents == 1 or len(result) * parents <= 64 * 1024 * 1024:
+        return result
+    why = b"!because it is %d bytes for each of %d jobs, and at most 64 MiB are allowed in all: "
+    return why % (len(result), parents) + b"store it elsewhere and return its id"
