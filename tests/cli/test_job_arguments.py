@@ -1,4 +1,4 @@
-"""`--arg-file` keeps a decimal's digits, warns about invalid JSON, and reads no more than could be sent."""
+"""`--arg-file` keeps a decimal's digits, follows a byte order mark, refuses invalid JSON, and limits the size."""
 
 import json
 import sys
@@ -51,6 +51,36 @@ def test_arg_file_allows_whitespace_padding_but_rejects_oversized_files(tmp_path
             parsed(list[int], too_large, max_payload=999)
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize(
+    ("name", "annotation", "text", "expected"),
+    [
+        ("a.txt", str, "name\r\nMüller 🍵\r\n", "name\r\nMüller 🍵\r\n"),
+        ("a.txt", str, "", ""),
+        ("a.json", dict[str, int], '{\r\n    "thé":  2\r\n}\r\n', {"thé": 2}),
+    ],
+)
+def test_byte_order_mark_decides_the_encoding(tmp_path, encoding, name, annotation, text, expected):
+    (path := tmp_path / name).write_bytes(f"\ufeff{text}".encode(encoding))
+    assert parsed(annotation, path) == expected
+
+
+@pytest.mark.parametrize(
+    ("data", "says"),
+    [
+        ("Müller".encode("cp1252"), "not valid UTF-8 at byte 1"),
+        ("Müller".encode("utf-16-le"), "not valid UTF-8 at byte 2"),
+        ("\ufeffab".encode("utf-16-le")[:-1], "not valid UTF-16-LE at byte 4"),
+        ("\ufeffab".encode("utf-32-le"), "is in UTF-32"),
+        ("\ufeffab".encode("utf-32-be"), "not valid UTF-8 at byte 2"),
+    ],
+)
+def test_file_in_another_encoding_is_refused(tmp_path, data, says):
+    (path := tmp_path / "a.txt").write_bytes(data)
+    with pytest.raises(InvalidInputError, match=says):
+        parsed(str, path)
+
+
 @pytest.fixture
 def send_file(run_cli, shop, tmp_path, monkeypatch):
     """Send a file with `--arg-file` and `--json`. Return the command's result, and the argument that was stored."""
@@ -66,7 +96,7 @@ def send_file(run_cli, shop, tmp_path, monkeypatch):
     def send_file(job, name, text):
         (path := tmp_path / name).write_text(text)
         result = run_cli("send", "sending:mq", job, "--arg-file", str(path), "--json")
-        return result, json.loads(shop.row(result.json["id"])["payload"])["args"][0]
+        return result, None if result.code else json.loads(shop.row(result.json["id"])["payload"])["args"][0]
 
     return send_file
 
@@ -74,10 +104,10 @@ def send_file(run_cli, shop, tmp_path, monkeypatch):
 @pytest.mark.table
 @pytest.mark.parametrize("job", ["untyped", "typed"])
 @pytest.mark.parametrize("text", ["", "NaN", "-Infinity", "1,", "// note\n{}", "```json\n{}\n```", "[1,]"])
-def test_invalid_json_file_is_sent_as_text_with_a_warning(send_file, job, text):
-    result, sent = send_file(job, "order.JSON", text)
-    assert (result.code, sent) == (0, text)
-    assert result.err.count("will be sent as text, because it is not valid JSON") == 1
+def test_invalid_json_file_is_refused(send_file, shop, job, text):
+    result, _ = send_file(job, "order.JSON", text)
+    assert (result.code, shop.raw.execute("EXISTS", shop.keys.pending)) == (2, 0)
+    assert "is not valid JSON" in result.out + result.err
 
 
 @pytest.mark.parametrize(

@@ -16,6 +16,7 @@ import msgspec
 from echomq.app.payload.exact_decimals import with_all_digits
 from echomq.app.payload.signature import Arguments, Parameter
 from echomq.cli import output
+from echomq.cli.file_text import file_text
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.validation import MAX_PAYLOAD
 
@@ -55,13 +56,7 @@ class _File:
             )
 
     def text(self) -> str:
-        try:
-            return self.read().decode("utf-8-sig")
-        except UnicodeDecodeError as error:
-            raise InvalidInputError(
-                f"--arg-file {self.path!r:.200} is not valid UTF-8 at byte {error.start:,}: convert it, or annotate "
-                "the argument as bytes"
-            ) from None
+        return file_text(self.read(), f"--arg-file {self.path!r:.200}")
 
 
 def parse_arguments(
@@ -130,6 +125,8 @@ def _value(arguments: Arguments, place: int | str, given: str | _File) -> object
         readings += _interpretations(parameter, text.strip())
     is_json_file = isinstance(given, _File) and given.path.lower().endswith(".json")
     mistake = json_mistake(text, is_json=is_json_file)
+    if mistake and is_json_file:
+        raise InvalidInputError(f"the .json file for {label} is not valid JSON: {mistake}")
     for reading in readings:
         try:
             value = parameter.decode(reading)
@@ -138,7 +135,7 @@ def _value(arguments: Arguments, place: int | str, given: str | _File) -> object
         except Exception as error:  # noqa: BLE001  (a model's own checks may raise anything)
             why = str(error) if not why or isinstance(reading, dict | list) else why
             continue
-        if mistake and isinstance(reading, str) and (is_json_file or parameter.convert is None):
+        if mistake and isinstance(reading, str) and parameter.convert is None:
             output.warn(f"{label} will be sent as text, because it is not valid JSON: {mistake}")
         return value
     if mistake:

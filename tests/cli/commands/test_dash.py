@@ -72,7 +72,7 @@ def test_password_file_requires_login_and_actions_log_the_user(started, queue, t
     assert "sesame" not in process.log
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
 def test_byte_order_mark_is_stripped_from_the_password_file(tmp_path, encoding):
     (tmp_path / "secret").write_bytes("\ufeffsésame\r\n".encode(encoding))
     assert _password(tmp_path / "secret") == "sésame".encode()
@@ -80,8 +80,14 @@ def test_byte_order_mark_is_stripped_from_the_password_file(tmp_path, encoding):
 
 @pytest.mark.parametrize(
     ("data", "says"),
-    [("sésame".encode("cp1252"), "as UTF-8"), ("sesame".encode("utf-16-le"), "as UTF-8"), (b"x" * 20_000, "16,384")],
-    ids=["cp1252", "no mark", "long"],
+    [
+        ("sésame".encode("cp1252"), "as UTF-8"),
+        ("sesame".encode("utf-16-le"), "as UTF-8"),
+        ("sesame".encode("utf-32"), "as UTF-8"),
+        ("".encode("utf-16"), "has 0 lines"),
+        (b"x" * 20_000, "16,384"),
+    ],
+    ids=["cp1252", "no mark", "utf-32", "only a mark", "long"],
 )
 def test_non_utf8_or_oversized_password_file_exits_2(run_cli, tmp_path, monkeypatch, data, says):
     monkeypatch.setattr("echomq.dashboard.server.serving", lambda *_: pytest.fail("it would listen"))
