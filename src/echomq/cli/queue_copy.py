@@ -5,6 +5,7 @@ The source is only read. At the destination, each queue is marked as incomplete 
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
@@ -83,7 +84,7 @@ class QueueCopy:
         if partial := _incomplete(self._source, self.queues):
             raise NotNowError(
                 f"the source has only an incomplete copy of {_name_list(partial)}: copy from the original server, or "
-                f"accept a queue as it is by deleting its marker, as in DEL {keys(partial[0]).copying}"
+                f"accept a queue as it is by deleting its marker, as in DEL {shlex.quote(keys(partial[0]).copying)}"
             )
         if taken := set(self._existing).difference(_incomplete(self._destination, self._existing)):
             remedy = (
@@ -131,8 +132,8 @@ class QueueCopy:
         # Some markers may be gone already, and --restart refuses a queue that has no marker.
         return (
             "the copy is complete and both sides match, but its queues may still be marked as incomplete. At the "
-            f"destination, delete each queue's marker, as in DEL {keys(self.queues[0]).copying}, and check the queue "
-            "with `echomq audit QUEUE`"
+            f"destination, delete each queue's marker, as in DEL {shlex.quote(keys(self.queues[0]).copying)}, and "
+            "check the queue with `echomq audit QUEUE`"
         )
 
     def _remove_markers(self) -> None:

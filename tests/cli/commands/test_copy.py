@@ -113,7 +113,8 @@ def test_a_copy_that_fails_can_be_restarted(run_cli, shop, server, other, at_ste
     for code in (130 if change == "interrupt" else 1, 1):
         result = run_cli("copy", "--to", other.url)
         assert (result.code, "--restart" in result.err) == (code, True)
-    assert "only an incomplete copy" in run_cli("copy", "--url", other.url, "--to", other.url, "--restart").err
+    refusal = run_cli("copy", "--url", other.url, "--to", other.url, "--restart").err
+    assert all(text in refusal for text in ("only an incomplete copy", f"DEL '{shop.keys.copying}'"))
     assert run_cli("copy", "--to", other.url, "--restart").code == 0
     assert contents(other) == contents(server)
 

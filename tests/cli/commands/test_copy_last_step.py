@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 
 import pytest
 
@@ -58,6 +59,6 @@ def test_failed_last_step_advises_deleting_the_markers_instead_of_restart(run_cl
         result = run_cli("copy", "--to", destination.url)
         assert (result.code, "--restart" in result.err) == (130 if fault == "interrupt" else 1, False)
         raw.execute("ACL", "SETUSER", "default", "+del")
-        assert raw.execute(*re.search(r"DEL\s+[^,]+", result.err)[0].split()) == 1
+        assert raw.execute(*shlex.split(re.search(r"DEL\s+[^,]+", result.err)[0])) == 1
         assert raw.execute("EXISTS", shop.keys.job(job))
     assert run_cli("audit", shop.queue, "--url", destination.url).code == 0
