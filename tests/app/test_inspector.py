@@ -109,7 +109,7 @@ def test_cancel_retry_and_remove_apply_to_all_matching_jobs(mq: EchoMQ, queue: s
         stop()
     assert sum(isinstance(step, Cancelled) for step in steps) == 122
     assert {job.error for job in found} == {"cancelled: wrong list"}
-    assert found.retry() == 122
+    assert (found.retry(), mq.inspect.jobs(error="cancelled").retry()) == (0, 122)
     active = mq.run(jobs.claim(queue))
     assert active is not None
     assert found.remove() == 121

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from echomq import EchoMQ, State, jobs
+from echomq import EchoMQ, State, flow, jobs
 from echomq.dashboard.site import Site
 from echomq.protocol.verbs import memo
 from support.apps import burst
@@ -171,6 +171,29 @@ def test_first_button_retries_only_the_failed_jobs(mq, button):
     assert scene.work() == DeadJobs.FAILED
 
 
+def test_first_button_leaves_out_a_cancelled_job_that_the_error_filter_matches(mq):
+    scene = DeadJobs(mq)
+    show(mq, "jobs?state=dead&error=timeout").press("Retry all").press("Retry only the 3 that failed")
+    assert scene.work() == DeadJobs.FAILED
+
+
+def test_answer_to_retry_all_skips_a_flow_whose_job_was_cancelled_during_the_question(mq):
+    fail = mq.job(name="fail", max_attempts=1)(lambda: 1 / 0)
+    *_, sibling = flow(fail.s(), [fail.s(), fail.after(days=7).s()]).enqueue()
+    burst(mq)
+    question = show(mq, "jobs?state=dead").press("Retry all")
+    sibling.cancel()
+    question.press("Retry 2 jobs")
+    assert sibling.state() is State.DEAD
+
+
+def test_retry_of_one_job_whose_child_was_deleted_names_that_child(mq):
+    step = mq.job(name="step")(lambda: None)
+    parent, child = flow(step.s(), [step.s()]).enqueue()
+    child.remove()
+    assert f"{child.id} is a deleted child" in show(mq, f"job?id={parent.id}").press("Retry").press("Retry 1 job").text
+
+
 def test_second_button_retries_withdrawn_work_too(mq):
     scene = DeadJobs(mq)
     show(mq, "jobs?state=dead").press("Retry all").press("Retry all 10")
@@ -189,7 +212,7 @@ def test_tab_failed_lists_and_retries_no_withdrawn_work(mq):
     assert "Dead 10Failed" in page.text
     assert "except those" not in show(mq, "jobs?state=dead").text
     question = page.press("Retry all")
-    assert all(text in question.text for text in ("Skipping 3 failed jobs", "Statefailed"))
+    assert all(text in question.text for text in ("Skipping 3 jobs", "Statefailed"))
     question.press("Retry 3 jobs")
     assert scene.work() == DeadJobs.FAILED
     assert "Deleted 3 jobs" in show(mq, "jobs?state=failed").press("Delete all").press("Delete 3 jobs").text

@@ -16,7 +16,7 @@ from echomq.app.inspect.failures import FailureInfo, failures
 from echomq.app.inspect.flow_picture import FlowPart, flow_picture
 from echomq.app.inspect.history import JobHistory, Period, history, ring_of
 from echomq.app.inspect.jobs import JobInfo, described, running
-from echomq.app.inspect.lanes import LaneInfo, id_of_lane, lanes
+from echomq.app.inspect.lanes import LaneInfo, ids_of_lane, lanes
 from echomq.app.inspect.queue_names import all_queues
 from echomq.app.inspect.queues import QueueInfo, queue_infos
 from echomq.app.inspect.searching.completed import NONE_KEPT_HINT, any_kept
@@ -248,9 +248,9 @@ class Inspect:
             if value is not None and not isinstance(value, str):
                 raise InvalidInputError(f"{option} must be the text to look for, not {value!r:.200}")
         places = places_of([] if state is None else [str(state)])
-        lane_id, times = None if lane is None else id_of_lane(lane), time_range(since, until)
+        lane_ids, times = () if lane is None else ids_of_lane(lane), time_range(since, until)
         writer, wait = ValueWriter(functions_of(self._mq)), checked_wait("waits_for", waits_for)
-        query = Query(places, _names(name), error, text, lane_id, times, reverse=True, writer=writer, waits_for=wait)
+        query = Query(places, _names(name), error, text, lane_ids, times, reverse=True, writer=writer, waits_for=wait)
         query = replace(query, only_failed=state == "failed")
         return JobSearch(self._mq, None if queue is None else self._mq.queue_name(queue), query)
 
@@ -356,9 +356,9 @@ class JobSearch:
     def retry(self) -> int:
         """Run all matching dead jobs again, and return how many. The dead jobs in their flows are retried too.
 
-        Cancelled and expired jobs count as dead, and run at once. A warning is logged with the number of cancelled jobs
-        that were retried. To leave both out, search with `state="failed"`. The retry then also skips the flows that
-        have a cancelled, expired or deleted job, and logs how many jobs it has skipped.
+        It skips cancelled and expired jobs, and the other jobs of their flows, and logs how many. To run them, at once
+        even if they were delayed, search with an `error` that matches the cancellation or expiry: `"cancelled"`,
+        `"expired"` or the reason that was given. Matching only an earlier failure of such a job is not enough.
         """
         self._mq.warn_on_a_loop("retry")
         return self._mq.run(self._apply("retry"))
@@ -383,7 +383,7 @@ class JobSearch:
     def cancel(self, reason: str = "cancelled") -> int:
         """Cancel all matching jobs that are not dead, and return how many. Active ones are asked to stop.
 
-        `retry()` brings cancelled jobs back.
+        To bring them back, search with the reason as `error`, and call `retry()`.
         """
         self._mq.warn_on_a_loop("cancel")
         return self._mq.run(self._apply("cancel", reason))
@@ -437,16 +437,14 @@ class JobSearch:
 
     def _apply(self, action: actions.Action, reason: str = "cancelled") -> Plan[int]:
         targets = yield from actions.targets((yield from _queues(self._mq, self._queue)), self._query, action)
-        if action == "retry" and self._query.only_failed:
-            targets = yield from actions.only_failed(targets, self._mq.scope())
-        if note := targets.skipped_note("waits_for="):
+        if action == "retry":
+            targets = yield from actions.retriable(targets, self._mq.scope())
+        if note := targets.skipped_note("waits_for=", 'state="dead" with error="cancelled" or error="expired"'):
             _log.warning("%s", note)
         functions = functions_of(self._mq)
         outcome = yield from actions.apply(action, targets.jobs, self._mq.scope(), reason, functions=functions)
         if missed := (yield from actions.missed_note(self._query, action, targets.jobs)):
             _log.warning("%s", missed)
-        if outcome.cancelled:
-            _log.warning("%s retried%s", counted(outcome.done, "job"), outcome.besides)
         return outcome.done
 
 

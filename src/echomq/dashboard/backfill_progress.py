@@ -47,7 +47,7 @@ def read(queue: str, name: str, definition: ScheduleDefinition) -> Plan[Progress
         # In a lane that only backfills use, every waiting job belongs to a backfill. The lane's depth then gives their
         # number, so only the first job needs to be read.
         needs_only_first = place == "lane" and not definition.group
-        search = Search([queue], Query((place,), lane_id=lane.id, reverse=place == "dead"))
+        search = Search([queue], Query((place,), lane_ids=(lane.id,), reverse=place == "dead"))
         jobs = yield from search.take(scan=1 if needs_only_first else _MAX_SCANNED)
         found[place] = [job for job in jobs if job.dedup == key_of(name, job.slot_ms or 0)]
         is_exact &= needs_only_first or search.next is None

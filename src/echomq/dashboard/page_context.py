@@ -10,7 +10,6 @@ from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import quote, urlencode
 
 from echomq.app.echomq import EchoMQ
-from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.queue_names import all_queues, first_few, some_listed
 from echomq.app.inspect.server_state import ServerProblem, server_problems
 from echomq.dashboard.markup import Html
@@ -21,6 +20,7 @@ from echomq.protocol.call import Plan
 from echomq.protocol.composition import one
 from echomq.protocol.errors import ConnectError, EchoMQError, InvalidInputError
 from echomq.protocol.limits import MAX_NAME, listed
+from echomq.protocol.verbs.lanes import lane_id
 
 T = TypeVar("T")
 
@@ -248,4 +248,4 @@ def _shorten_for_url(name: str, value: object) -> object:
     """
     if not isinstance(value, str) or len(value) <= MAX_NAME:
         return value
-    return id_of_lane(value) if name == "lane" else listed(value)
+    return lane_id(value) if name == "lane" else listed(value)

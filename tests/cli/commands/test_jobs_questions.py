@@ -76,17 +76,27 @@ def test_cancel_counts_a_parent_that_died_of_its_cancelled_child_but_not_one_who
     assert report == "2 jobs cancelled; 1 skipped (state changed)"
 
 
-def test_question_for_dead_jobs_counts_withdrawn_work_and_names_the_state_failed(run_cli, mq):
-    DeadJobs(mq)
-    asked = run_cli("jobs", "--state", "dead", "--retry", answer="n\n").err
-    assert all(text in asked for text in ("(10 dead)", "includes 7 jobs of cancelled or expired", "--state failed"))
-    assert "--state failed" not in run_cli("jobs", "--text", "single", "--retry", answer="n\n").err
-
-
-def test_state_dead_still_retries_withdrawn_work_after_its_question(run_cli, mq):
+def test_state_dead_retries_no_withdrawn_work_and_says_how_to_run_it(run_cli, mq):
     scene = DeadJobs(mq)
-    run_cli("jobs", "--state", "dead", "--retry", answer="y\n")
-    assert len(scene.work()) == 10
+    done = run_cli("jobs", "--state", "dead", "--retry", answer="y\n")
+    assert all(text in done.err for text in ("Skipping 7 jobs", "--error cancelled", "(3 dead)? [y/N]"))
+    assert (done.lines[-1], scene.work()) == ("3 jobs retried", DeadJobs.FAILED)
+
+
+def test_question_counts_the_withdrawn_work_that_the_error_filter_selects(run_cli, mq):
+    scene = DeadJobs(mq)
+    done = run_cli("jobs", "--error", "checkout", "--retry", answer="y\n")
+    assert "includes 1 job of cancelled or expired work" in done.err
+    assert scene.work() == ("cancelled",)
+
+
+def test_retry_with_most_brings_back_a_flow_with_several_cancelled_jobs(run_cli, mq):
+    step = mq.job(name="step")(lambda: None)
+    parent, *children = flow(step.s(), [step.s(), step.s()]).enqueue()
+    for child in children:
+        child.cancel("outage")
+    run_cli("jobs", "--error", "outage", "--retry", "--most", "1", answer="y\n")
+    assert parent.state() is State.AWAITING_CHILDREN
 
 
 def test_question_before_a_removal_names_the_states_and_no_effects_of_other_actions(run_cli, mq):
@@ -101,17 +111,17 @@ def test_question_before_now_does_not_count_a_gather_among_the_waits_that_end(ru
     assert "now? [y/N]" in run_cli("jobs", "--waits-for", "gather", "--now", answer="n\n").err
 
 
-def test_question_counts_the_jobs_that_cannot_run_again(run_cli, mq):
+def test_retry_counts_the_jobs_that_cannot_run_again(run_cli, mq):
     step = mq.job(name="step")(lambda: None)
     _, child = flow(step.s(), [step.s()]).enqueue()
     child.remove()
-    assert "1 job cannot run again" in run_cli("jobs", "--retry", answer="n\n").err
+    assert "1 job that cannot run again" in run_cli("jobs", "--retry", answer="n\n").err
 
 
 def test_state_failed_retries_no_withdrawn_work_and_says_how_many_it_skips(run_cli, mq):
     scene = DeadJobs(mq)
     done = run_cli("jobs", "--state", "failed", "--retry", answer="y\n")
-    assert all(text in done.err for text in ("Skipping 3 failed jobs", "(3 failed)? [y/N]"))
+    assert all(text in done.err for text in ("Skipping 3 jobs", "(3 failed)? [y/N]"))
     assert (done.lines[-1], scene.work()) == ("3 jobs retried", DeadJobs.FAILED)
 
 
@@ -152,11 +162,12 @@ def test_retry_with_most_searches_no_further_if_it_skips_nothing(run_cli, mq):
     assert (done.lines, "Skipping" in done.err) == (["1 job retried"], False)
 
 
-def test_retry_of_failed_jobs_skips_a_flow_whose_job_was_cancelled_during_the_question(confirmed, mq):
+@pytest.mark.parametrize("state", ["failed", "dead"])
+def test_retry_skips_a_flow_whose_job_was_cancelled_during_the_question(confirmed, mq, state):
     fail = mq.job(name="fail", max_attempts=1)(lambda: 1 / 0)
     *_, sibling = flow(fail.s(), [fail.s(), fail.after(days=7).s()]).enqueue()
     burst(mq)
-    assert confirmed("--state failed --retry", sibling.cancel).startswith("0 jobs retried; 2 skipped")
+    assert confirmed(f"--state {state} --retry", sibling.cancel).startswith("0 jobs retried; 2 skipped")
 
 
 def test_manuals_commands_bring_back_given_up_jobs_but_not_those_that_the_app_cancelled(run_cli, server):

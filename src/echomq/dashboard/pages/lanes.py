@@ -7,7 +7,7 @@ from typing import Final
 
 from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.jobs import JobInfo
-from echomq.app.inspect.lanes import LaneInfo, id_of_lane, lanes
+from echomq.app.inspect.lanes import LaneInfo, lane_by_name_or_id, lanes
 from echomq.app.inspect.overview import MANY_LANES
 from echomq.dashboard import charts, page_parts, shared_reads
 from echomq.dashboard.arguments import job_with_arguments
@@ -89,7 +89,8 @@ def _if_in_use(queue: str) -> Plan[list[str]]:
 def _sample_lanes(queue: str, wanted: str) -> Plan[list[LaneInfo]]:
     """Read the `wanted` lane, plus a sample of the lanes that are next in turn, paused or full."""
     ids = {lane.id for sample in (yield from lane_view.samples(queue, page_parts.ROWS)) for lane in sample.lanes}
-    ids.update([id_of_lane(wanted)] if wanted else [])
+    if wanted:
+        ids.add((yield from lane_by_name_or_id(queue, wanted)).id)
     return (yield from lanes(queue, sorted(ids)))
 
 

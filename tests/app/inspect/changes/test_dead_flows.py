@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from echomq import EchoMQ, State, Worker, chain, current_job, flow, group, may_fail
@@ -91,14 +89,13 @@ def test_child_marked_may_fail_is_retried_independently_of_its_parent(steps: Ste
     assert (top.retry(), optional.state(), needed.state()) == (True, State.DEAD, State.PENDING)
 
 
-def test_retry_revives_cancelled_children_but_not_cancelled_parents(mq: EchoMQ, steps: Steps, caplog: Any) -> None:
+def test_retry_revives_cancelled_children_but_not_cancelled_parents(steps: Steps) -> None:
     top, child = flow(steps.near.s("top"), [steps.near.s("child")]).enqueue()
     top.cancel()
     child.cancel()
     assert (child.retry(), top.state()) == (True, State.DEAD)
     child.cancel()
-    assert mq.inspect.jobs(state="dead", text="name=top").retry() == 1
-    assert "1 job retried, and 1 more in the same flows; 2 of these jobs had been cancelled" in caplog.text
+    assert top.retry()
     assert steps.work() == ["child", "top"]
 
 
@@ -136,7 +133,7 @@ def test_retry_does_not_revive_flow_jobs_outside_the_app_prefix(server: Server, 
         top, child = flow(job.options(queue=queue).s(), [job.options(queue=f"{queue}:own").s()]).enqueue()
         child.cancel()
         whole.run(deliver_outbox(child.queue))
-        assert (part.inspect.jobs(state="dead").retry(), top.state()) == (1, State.DEAD)
+        assert (part.inspect.jobs(error="cancelled").retry(), top.state()) == (1, State.DEAD)
 
 
 @pytest.mark.parametrize("end", ["cancel", "remove"])

@@ -1,6 +1,8 @@
-"""The state `failed`: dead jobs that are neither cancelled nor expired, whose retry runs no such work either."""
+"""The state `failed` leaves out cancelled and expired jobs, and a retry by search runs those only if it is asked to."""
 
 from __future__ import annotations
+
+import asyncio
 
 import pytest
 
@@ -33,14 +35,79 @@ def test_failed_finds_the_dead_jobs_that_are_neither_cancelled_nor_expired(mq):
 def test_retrying_failed_jobs_skips_flows_with_withdrawn_work_and_logs_how_many(mq, caplog):
     scene = DeadJobs(mq)
     assert mq.inspect.jobs(state="failed").retry() == 3
-    assert "Skipping 3 failed jobs" in caplog.text
+    assert "Skipping 3 jobs whose retry" in caplog.text
     assert scene.work() == DeadJobs.FAILED
 
 
-def test_retrying_dead_jobs_still_runs_withdrawn_work(mq):
+@pytest.mark.parametrize("filters", [{}, {"state": "dead"}, {"text": "send"}])
+def test_retry_skips_withdrawn_work_and_logs_how_to_run_it(mq, caplog, filters):
     scene = DeadJobs(mq)
-    assert mq.inspect.jobs(state="dead").retry() == 10
-    assert len(scene.work()) == 10
+    assert mq.inspect.jobs(**filters).retry() == 3
+    assert all(text in caplog.text for text in ("Skipping 7 jobs whose retry", 'error="cancelled"'))
+    assert "cannot run again" not in caplog.text
+    assert scene.work() == DeadJobs.FAILED
+
+
+async def test_async_retry_skips_withdrawn_work(mq):
+    await asyncio.to_thread(DeadJobs, mq)
+    assert await mq.inspect.jobs(state="dead").aretry() == 3
+
+
+@pytest.mark.parametrize(
+    ("error", "ran"),
+    [
+        ("TimeoutError", DeadJobs.FAILED),
+        ("checkout", ("cancelled",)),
+        ("expired", ("expired",)),
+        ("cancelled", (*DeadJobs.IN_WITHDRAWN_FLOWS, "cancelled", "cancelled parent", "cancelled sibling")),
+    ],
+)
+def test_retry_runs_the_withdrawn_work_that_its_error_filter_selects(mq, error, ran):
+    scene = DeadJobs(mq)
+    mq.inspect.jobs(error=error).retry()
+    assert scene.work() == tuple(sorted(ran))
+
+
+@pytest.mark.parametrize(
+    ("stored", "error", "retried"),
+    [
+        ("cancelled: refunded, after TimeoutError: no answer", "Timeout", 0),
+        ("cancelled: refunded, after TimeoutError: no answer", "after", 0),
+        ("cancelled: refunded, after TimeoutError: no answer", "refunded", 1),
+        ("cancelled: a timeout, after TimeoutError: no answer", "timeout", 1),
+        ("cancelled: outage, after the deploy", "outage, after the deploy", 1),
+        ('cancelled: gone\nTraceback (most recent call last):\n  File "a.py", line 1\nKeyError: 7', "KeyError", 0),
+        ("expired: at 9:00; before that it failed with TimeoutError: order 7", "Timeout", 0),
+        (
+            "expired: at 9:00; before that it failed with E: order 7",
+            "expired: at *; before that it failed with E: order *",
+            1,
+        ),
+    ],
+)
+def test_error_filter_that_matches_only_an_earlier_failure_runs_no_withdrawn_job(mq, stored, error, retried):
+    dead(mq, stored)
+    found = mq.inspect.jobs(error=error)
+    assert (found.count(), found.retry()) == (1, retried)
+
+
+def test_flow_is_skipped_unless_the_error_filter_selects_all_its_cancelled_jobs(mq, fail):
+    parent, first, second = flow(fail.s(), [fail.s(), fail.s()]).enqueue()
+    first.cancel("outage")
+    second.cancel("refunded")
+    assert (mq.inspect.jobs(error="outage").retry(), second.state()) == (0, State.DEAD)
+    assert (mq.inspect.jobs(error="cancelled").retry(), parent.state()) == (3, State.AWAITING_CHILDREN)
+
+
+@pytest.mark.parametrize(
+    ("state", "error", "retried"), [("dead", "outage", 1), ("dead", "failed", 0), ("failed", "outage", 0)]
+)
+def test_error_filter_selects_a_cancelled_job_through_the_error_of_its_ancestor(mq, fail, state, error, retried):
+    *_, leaf = flow(fail.s("top"), [flow(fail.s("middle"), [fail.s("leaf")])]).enqueue()
+    leaf.cancel("outage")
+    burst(mq)
+    found = mq.inspect.jobs(state=state, text="name=top", error=error)
+    assert (found.count(), found.retry(), leaf.state()) == (1, retried, State.PENDING if retried else State.DEAD)
 
 
 def test_discarded_and_stalled_jobs_count_as_failed(mq, fail, caplog):
@@ -85,7 +152,7 @@ def test_failed_job_whose_child_was_deleted_is_skipped(mq, fail, caplog):
     _, child = flow(fail.s(), [fail.s()]).enqueue()
     child.remove()
     assert mq.inspect.jobs(state="failed").retry() == 0
-    assert "Skipping 1 failed job" in caplog.text
+    assert "Skipping 1 job that cannot run again" in caplog.text
 
 
 @pytest.mark.parametrize("action", ["cancel", "promote", "send_again"])
