@@ -370,5 +370,6 @@ def test_removing_a_child_kills_its_parent_and_prevents_its_retry(mq, caplog) ->
     assert sent.children[0].job.remove()
     with pytest.raises(StateError, match="is a deleted child"):
         sent.job.retry()
-    assert mq.inspect.jobs(sent.job.queue, state="dead").retry() == 1
-    assert (sent.job.state(), other.state(), sent.job.id in caplog.text) == (State.DEAD, State.PENDING, True)
+    assert mq.inspect.jobs(sent.job.queue, state="dead").retry() == 0
+    assert mq.inspect.jobs(sent.job.queue, error="cancelled").retry() == 1
+    assert (sent.job.state(), other.state(), "cannot run again" in caplog.text) == (State.DEAD, State.PENDING, True)

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import shlex
 from contextlib import asynccontextmanager
 
 import pytest
@@ -112,6 +113,6 @@ def test_starting_worker_reports_only_the_queue_that_is_an_incomplete_copy(mq, q
     (line,) = errors(caplog)
     assert line.startswith(f"queue {queue}: it is an incomplete copy")
     assert job.get(0) == "pong"
-    mq.connection().execute(*line[line.index("DEL ") :].split())
+    mq.connection().execute(*shlex.split(line[line.index("DEL ") :]))
     burst(mq)
     assert errors(caplog) == [line]

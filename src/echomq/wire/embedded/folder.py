@@ -6,6 +6,7 @@ import errno
 import hashlib
 import logging
 import os
+import shlex
 import stat
 from dataclasses import dataclass
 from pathlib import Path
@@ -215,7 +216,7 @@ def _make_private(path: Path) -> None:
     elif found.st_mode & 0o022:
         raise EmbeddedServerError(
             f"embedded server: other users can write to the folder {path} (mode {stat.S_IMODE(found.st_mode):o}); run "
-            f"`chmod go-w {path}`, or set {HOME_VARIABLE} to another folder"
+            f"`chmod go-w {shlex.quote(str(path))}`, or set {HOME_VARIABLE} to another folder"
         )
     if not os.access(path, os.R_OK | os.W_OK | os.X_OK):
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))

@@ -36,8 +36,11 @@ class Revival:
     """
 
 
-def revival(chosen: Collection[Place], scope: Scope) -> Plan[Revival]:
-    """Read the flows of the chosen jobs, and work out what a retry would do. Nothing is changed."""
+def revival(chosen: Collection[Place], scope: Scope, wanted: Collection[str] = ()) -> Plan[Revival]:
+    """Read the flows of the chosen jobs, and work out what a retry would do. Nothing is changed.
+
+    The cancelled and expired jobs whose ids are in `wanted` do not count as withdrawn.
+    """
     flows = _Flows(scope)
     yield from flows.read(chosen)
     jobs, asked = flows.jobs, set(chosen)
@@ -52,7 +55,7 @@ def revival(chosen: Collection[Place], scope: Scope) -> Plan[Revival]:
     order = flows.in_order([*(place for place in chosen if place not in hopeless), *sorted(reached - asked)])
     levels = [[place for place in level if place in asked or place in along] for level in order]
     cancelled = {place for place in reached if jobs[place].cancelled}
-    withdrawn = {place for place in flows.withdrawn(reached) if jobs[place].dead}
+    withdrawn = {place for place in flows.withdrawn(reached, wanted) if jobs[place].dead}
     refused = {place: hopeless[place] for place in dead if place in hopeless}
     return Revival(levels, along, cancelled, withdrawn, set(dead) - withdrawn - refused.keys(), refused)
 
@@ -138,13 +141,13 @@ class _Flows:
                 del remaining[place]
         return first + last
 
-    def withdrawn(self, places: set[Place]) -> set[Place]:
+    def withdrawn(self, places: set[Place], wanted: Collection[str]) -> set[Place]:
         """Find those of `places` that were cancelled or have expired, or are linked to such a job through others."""
         linked_to: defaultdict[Place, list[Place]] = defaultdict(list)
         for place in places:
             for relative in (*self.jobs[place].parents, *self._children.get(place, ())):
                 linked_to[relative].append(place)
-        found = {place for place, job in self.jobs.items() if job.withdrawn}
+        found = {place for place, job in self.jobs.items() if job.withdrawn and place[1] not in wanted}
         frontier = set(found)
         while frontier := {place for relative in frontier for place in linked_to.get(relative, ())} - found:
             found |= frontier
