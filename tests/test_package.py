@@ -1,4 +1,4 @@
-"""The house keeps its own rules: what it ships, what it loads, how it finds Pythons."""
+"""The house keeps its own rules: what it ships, what it loads, how it finds Python."""
 
 from __future__ import annotations
 
@@ -135,35 +135,21 @@ def test_every_lua_script_starts_with_a_header_comment() -> None:
     assert [path for path in lua_files.FILES if not HEADER.match(path.read_text())] == []
 
 
-@pytest.mark.slow
-def test_interpreter_search_lists_one_working_python_per_supported_version() -> None:
-    lines = run("sh", ".ci/pythons").splitlines()
-    assert lines
-    versions = [line.split(" ", 1)[0] for line in lines]
-    assert len(set(versions)) == len(versions)
-    for line in lines:
-        version, path = line.split(" ", 1)
-        assert run(path, "-c", "import sys; print('%d.%d' % sys.version_info[:2])").strip() == version
-        assert tuple(map(int, version.split("."))) >= (3, 11)
-
-
 def test_broken_python_interpreter_is_skipped(tmp_path: Path) -> None:
-    for name in ("python3", "python3.13"):
-        shim = tmp_path / name
-        shim.write_text("#!/bin/sh\necho 'command not found' >&2\nexit 127\n")
-        shim.chmod(0o755)
-    good = tmp_path / "python3.12"
+    shim = tmp_path / "python3"
+    shim.write_text("#!/bin/sh\necho 'command not found' >&2\nexit 127\n")
+    shim.chmod(0o755)
+    good = tmp_path / "python3.15"
     good.symlink_to(sys.executable)
-    listed = run("sh", ".ci/pythons", PATH=f"{tmp_path}:/bin", PYENV_ROOT=str(tmp_path), PYTHON="")
-    assert f"{sys.version_info[0]}.{sys.version_info[1]} " in listed
-    assert str(tmp_path / "python3.13") not in listed
+    found = run("sh", ".ci/python", PATH=f"{tmp_path}:/bin", PYENV_ROOT=str(tmp_path), PYTHON="")
+    assert found.splitlines() == [str(good)]
 
 
 def test_venv_script_says_what_to_install_if_no_python_is_suitable(tmp_path: Path) -> None:
     old = tmp_path / "python3"
     old.write_text("#!/bin/sh\nexit 1\n")
     old.chmod(0o755)
-    for tool in ("sh", "sed", "dirname", "rm"):
+    for tool in ("sh", "dirname", "rm"):
         (tmp_path / tool).symlink_to(f"/bin/{tool}" if Path(f"/bin/{tool}").exists() else f"/usr/bin/{tool}")
     done = subprocess.run(
         ["/bin/sh", ".ci/venv", str(tmp_path / "venv"), "runtime"],
@@ -174,8 +160,8 @@ def test_venv_script_says_what_to_install_if_no_python_is_suitable(tmp_path: Pat
         check=False,
     )
     assert done.returncode == 1
-    assert "Python 3.11 or newer" in done.stderr
-    assert "python3-venv" in done.stderr
+    assert "Python 3.15 or newer" in done.stderr
+    assert "Linux" in done.stderr
     assert "macOS" in done.stderr
 
 

@@ -18,12 +18,10 @@ jobs:
     container:
       # Debian 12 with make and a C compiler. Steps run as root here, which .ci/packages needs to install anything.
       # .ci/newcomer gives up root for `make test`.
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       # Tests kill processes and check that their children end. Without an init process, those would stay as zombies.
       # The tests that are marked `privileged` filter a socket's packets and create a PID namespace.
       options: --init --privileged
-    env:
-      PYTHON: /usr/local/bin/python3
     steps:
       - uses: actions/checkout@v6
         with:
@@ -32,7 +30,7 @@ jobs:
           fetch-depth: 0
       - name: Let git read the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - name: Install micromamba, which fetches the newest Python and two of the servers
+      - name: Install micromamba, which fetches two of the servers
         uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none

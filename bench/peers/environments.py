@@ -32,10 +32,9 @@ def run(*words: str | Path, cwd: Path = ROOT) -> str:
     return done.stdout.strip()
 
 
-def pythons() -> dict[str, str]:
-    """Where each Python of this machine is, by its version, the newest first."""
-    found = [line.split(maxsplit=1) for line in run("sh", ".ci/pythons").splitlines()]
-    return dict(sorted(found, key=lambda each: int(each[0].split(".")[1]), reverse=True))
+def base_python() -> str:
+    """The Python that all environments are made from."""
+    return run("sh", ".ci/python")
 
 
 def described(python: str) -> str:

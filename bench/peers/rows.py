@@ -19,7 +19,6 @@ class Library:
     adapter: str
     packages: tuple[str, ...] = ()
     native: bool = False
-    python: str | None = None
     beside: tuple[str, ...] = ()
 
 
@@ -31,7 +30,6 @@ LIBRARIES = {
     "ours6": Library("EchoMQ", "ours", native=True),
     "ours": Library("EchoMQ", "ours"),
     "ours_sync": Library("EchoMQ", "ours_sync", native=True),
-    "ours_311": Library("EchoMQ", "ours", native=True, python="3.11"),
     "ours_django": Library("EchoMQ", "in_django.ours", beside=DJANGO),
     "celery_django": Library("Celery", "in_django.celery", ("celery[redis]", "hiredis", *DJANGO)),
     "database": Library("the database backend", "in_django.database", ("django-tasks-db", *DJANGO)),
@@ -325,11 +323,6 @@ TUNED = {
         partial(measures.drain, concurrency=100),
         {"ours": 40_000, "blitzq": 18_000},
         rate("the same by scripts, without the native module"),
-    ),
-    "old": Row(
-        partial(measures.drain, concurrency=100),
-        {"ours_311": 60_000},
-        rate("the same on Python 3.11"),
     ),
     "drain1": Row(
         partial(measures.drain, concurrency=1), {"ours6": 6_000, "tarsk": 3_500}, rate("one worker, one job at a time")

@@ -147,7 +147,7 @@ def checked(options: dict[str, Any], refused: dict[str, str]) -> dict[str, Any]:
 
 
 def signature_without_annotations(function: FunctionType) -> inspect.Signature:
-    """Inspect a copy that has no annotations, because Python 3.14 would evaluate them."""
+    """Inspect a copy that has no annotations, because `inspect.signature` would evaluate them."""
     copy = FunctionType(function.__code__, {}, None, function.__defaults__, function.__closure__)
     copy.__kwdefaults__ = function.__kwdefaults__
     return inspect.signature(copy)

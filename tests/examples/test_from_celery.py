@@ -2,7 +2,6 @@
 
 import asyncio
 import runpy
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -180,8 +179,7 @@ def test_keyed_sends_and_scheduled_runs_work_without_a_task_id(mq, shared_task):
 
 def test_annotations_are_never_evaluated(mq, shared_task):
     names = {"__name__": __name__}
-    lazy = "" if sys.version_info >= (3, 14) else "from __future__ import annotations\n"
-    exec(lazy + "def index(ids: Undefined[int], n: 1 / 0 = 0) -> Undefined: return ids", names)
+    exec("def index(ids: Undefined[int], n: 1 / 0 = 0) -> Undefined: return ids", names)
     result = shared_task(names["index"]).delay([1])
     mq.drain_blocking()
     assert result.get(0) == [1]

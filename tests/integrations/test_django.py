@@ -501,9 +501,36 @@ with mq.testing(os.environ["SERVER"]), override_settings(TASKS=off):
     assert '"eager": True' in manage("echomq_worker", MORE_SETTINGS=settings).stderr
 
 
-def test_import_without_django_names_the_packages_to_install() -> None:
+def test_import_without_django_names_the_package_to_install() -> None:
     done = python("-c", "import sys; sys.modules['django'] = None; import echomq.django")
-    assert "pip install django django-tasks" in done.stderr
+    assert "pip install 'django>=6.1.3'" in done.stderr
+
+
+def test_backend_on_a_django_without_tasks_names_the_version_to_install() -> None:
+    done = python("-c", "import sys; sys.modules['django.tasks'] = None; from echomq.django import Backend")
+    assert "pip install 'django>=6.1.3'" in done.stderr
+
+
+@pytest.mark.slow
+def test_tasks_run_without_the_backport() -> None:
+    program = """
+import sys
+sys.modules["django_tasks"] = None
+import django
+from django.conf import settings
+from django.tasks import task
+backend = {"BACKEND": "echomq.django.Backend", "OPTIONS": {"eager": True, "enqueue_on_commit": False}}
+settings.configure(INSTALLED_APPS=["echomq.django"], TASKS={"default": backend})
+django.setup()
+
+@task
+def double(number):
+    return 2 * number
+
+print(double.enqueue(21).return_value)
+"""
+    done = python("-c", program)
+    assert done.stdout == "42\n", done.stderr
 
 
 WITH_OUTBOX = 'TASKS["default"]["OPTIONS"]["outbox"] = True'

@@ -19,10 +19,7 @@ TASKS = {"default": BACKEND | {"OPTIONS": {"url": os.environ["ECHOMQ_URL"]}}}
 EMAILS = """
 import os, time
 from pathlib import Path
-try:
-    from django.tasks import task
-except ImportError:
-    from django_tasks import task
+from django.tasks import task
 
 @task(queue_name=os.environ["QUEUE"], lane_by="shop")
 def welcome({parameters}):

@@ -14,7 +14,7 @@ from support.subprocesses import python
 
 SETTINGS = """
 import json, logging, os
-import django, sentry_sdk
+import sentry_sdk
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 from sentry_sdk.integrations.logging import LoggingIntegration
@@ -38,23 +38,20 @@ sentry_sdk.init(
 if hasattr(sentry_sdk.scope, "register_external_propagation_context"):
     sentry_sdk.scope.register_external_propagation_context(current_span)  # as `OTLPIntegration` does
 
-TASKS_PACKAGE = "django.tasks" if django.VERSION >= (6,) else "django_tasks"
 SECRET_KEY, USE_TZ = "test", True
-INSTALLED_APPS = ["echomq.django", "shop", *["django_tasks"] * (django.VERSION < (6,))]
+INSTALLED_APPS = ["echomq.django", "shop"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}
 middleware = [Sentry(), OpenTelemetry()][:: int(os.environ["ORDER"])]
 TASKS = {
     "default": {"BACKEND": "echomq.django.Backend", "OPTIONS": {"middleware": middleware}},
-    "now": {"BACKEND": f"{TASKS_PACKAGE}.backends.immediate.ImmediateBackend"},
+    "now": {"BACKEND": "django.tasks.backends.immediate.ImmediateBackend"},
 }
 """
 
 TASKS = """
-import asyncio, importlib, logging, time
-from django.conf import settings
+import asyncio, logging, time
+from django.tasks import task
 from echomq import Cancel, Discard, current_job
-
-task = importlib.import_module(settings.TASKS_PACKAGE).task
 
 @task
 def plain(): raise ValueError

@@ -43,7 +43,6 @@ class _Interruption:
     def run(self, call: Callable[[], object]) -> BaseException | None:
         """Return the exception with which the call ends, if any."""
         tracer, profiler = sys.gettrace(), sys.getprofile()
-        sys._getframe().f_trace_opcodes = True  # Python 3.12 reports no opcodes unless a frame asks before `settrace`
         gc.disable()  # Python drops an exception that is raised in a finalizer
         try:
             sys.settrace(self._trace)
@@ -85,5 +84,5 @@ class _Interruption:
                     self._reach(frame, "backward jump" if jumped_back else "class called")
             return follow
 
-        frame.f_trace, frame.f_trace_opcodes = follow, True  # in this order, for Python 3.13
+        frame.f_trace, frame.f_trace_opcodes = follow, True  # in this order, or no opcodes are reported
         return follow

@@ -20,7 +20,7 @@ async def raise_in_tasks(*errors):
 
 
 async def catch_a_group():
-    """Before Python 3.13, this leaves the current task's `cancelling()` at 1."""
+    """Let a task group fail, which cancels the current task for a moment, and go on."""
     with suppress(ExceptionGroup):
         await raise_in_tasks(KeyError("optional"))
 

@@ -14,7 +14,6 @@ from datetime import UTC, datetime, timedelta
 from enum import Enum, auto
 from functools import cached_property
 from importlib import import_module
-from importlib.util import find_spec
 from inspect import isgenerator
 from pathlib import Path
 from types import SimpleNamespace
@@ -425,7 +424,7 @@ def rehearsed(how: str, then: Callable[[Any], object]) -> Callable[[Cell, str], 
 
 def define_task(cell: Cell, options: dict[str, Any]) -> Any:
     """Define the job under test with `@task`, which names it after its function."""
-    task = import_module("django.tasks" if find_spec("django.tasks") else "django_tasks").task
+    task = import_module("django.tasks").task
     function = cell._function
     function.__module__, function.__qualname__ = options.pop("name").split(".")
     cell.task = task(queue_name=options.pop("queue", cell.other.removesuffix("-other")), **options)(function)

@@ -3,16 +3,12 @@
 from datetime import timedelta
 
 from django.db import transaction
+from django.tasks import task
 from django.utils import timezone
 
 from echomq import Cron
 from echomq.django import mq
 from shop.models import Order
-
-try:
-    from django.tasks import task
-except ImportError:  # before Django 6
-    from django_tasks import task
 
 
 @task(takes_context=True, max_attempts=5, backoff=1)

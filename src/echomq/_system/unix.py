@@ -158,22 +158,14 @@ class ProcessTree:
     def wait(self) -> int:
         """Wait for the child to exit, kill its remaining descendants, and return its exit code."""
         process = self._process
-        if hasattr(os, "waitid"):
-            with suppress(ChildProcessError):  # the child may have been reaped by other code
-                # On macOS, `waitid` also returns when the child is merely stopped, so repeat it until the child exits.
-                flags, alive = os.WEXITED | os.WNOWAIT, (os.CLD_STOPPED, os.CLD_TRAPPED, os.CLD_CONTINUED)
-                while (status := os.waitid(os.P_PID, process.pid, flags)) and status.si_code in alive:
-                    time.sleep(0.1)
-                with self._reaping:
-                    self._kill_unreaped()
-                    process.wait()
-        else:
-            process.wait()
-            # Kill the child's process group, unless its pid has been reused. A pid is only reused once no process group
-            # has that id, so in that case the group is already empty.
-            if not process_exists(process.pid):
-                with suppress(ProcessLookupError, PermissionError):
-                    os.killpg(process.pid, signal.SIGKILL)
+        with suppress(ChildProcessError):  # the child may have been reaped by other code
+            # On macOS, `waitid` also returns when the child is merely stopped, so repeat it until the child exits.
+            flags, alive = os.WEXITED | os.WNOWAIT, (os.CLD_STOPPED, os.CLD_TRAPPED, os.CLD_CONTINUED)
+            while (status := os.waitid(os.P_PID, process.pid, flags)) and status.si_code in alive:
+                time.sleep(0.1)
+            with self._reaping:
+                self._kill_unreaped()
+                process.wait()
         if self._watcher is not None:
             self._watcher.kill()
             self._watcher.communicate()

@@ -1,11 +1,8 @@
-"""Re-exports names from `django.tasks`, or from its backport `django_tasks` before Django 6.
+"""Re-exports names from `django.tasks`, and supports projects that also use its backport `django_tasks`.
 
 A project may use both packages at once, as Wagtail does. Both read `TASKS`, but they define separate classes. The
 backend's exceptions therefore inherit from both packages' exceptions, and it sends both packages' signals.
 """
-
-# Under Django 5.2, `django.tasks` exists only as stubs.
-# pyright: reportMissingModuleSource=false
 
 from __future__ import annotations
 
@@ -13,27 +10,18 @@ import logging
 import sys
 from importlib import import_module
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from django.dispatch import Signal
 
 from echomq.integrations.extras import needs
 
-_PACKAGES: Final = [name for name in ("django.tasks", "django_tasks") if find_spec(name)] or ["django_tasks"]
-
-if TYPE_CHECKING or _PACKAGES[0] == "django.tasks":
+with needs("django"):  # an older Django lacks these modules
     from django.tasks import base
     from django.tasks.backends.base import BaseTaskBackend
     from django.utils.json import normalize_json
-else:
-    with needs("django"):
-        from django_tasks import base
-        from django_tasks.backends.base import BaseTaskBackend
-        from django_tasks.utils import normalize_json
 
-    # Import the backport's signals module, whose receivers log task events. The backport then behaves like
-    # `django.tasks`, which logs these events even if it is not in `INSTALLED_APPS`.
-    import_module("django_tasks.signals")
+_PACKAGES: Final = [name for name in ("django.tasks", "django_tasks") if find_spec(name)]
 
 __all__ = [
     "INVALID_TASK_CLASSES",

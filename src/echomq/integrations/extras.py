@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import Final
 
 _LIBRARIES: Final = {
-    "django": "django django-tasks",
+    "django": "'django>=6.1.3'",
     "opentelemetry": "opentelemetry-api",
     "outbox": "'sqlalchemy[asyncio]'",
     "prometheus": "prometheus-client",

@@ -34,7 +34,7 @@ def test_jobs_that_threads_define_at_once_are_all_registered(kind):
 
 
 def test_job_may_be_defined_while_the_registry_is_being_copied():
-    """Python 3.11 collects garbage inside an allocation, and a finalizer can then let another thread define a job."""
+    """A collection of garbage can run a finalizer, which can let another thread define a job."""
     mq, numbers, thresholds = EchoMQ(), iter(range(1, 500)), gc.get_threshold()
     for number in range(30):  # a small tuple is reused instead of allocated
         mq.job(name=f"earlier{number}")(tick)

@@ -47,16 +47,15 @@ mq.job(name="hangs", process=True, max_attempts=1, timeout=0.05)(lambda: time.sl
 
 AS_ON_MACOS = """
 from echomq._system import system
-vars(os).pop("waitid", None)
 system._prctl = lambda: None
 ctypes.CDLL(None).prctl(1, 0, 0, 0, 0)  # a job process has asked for a signal at its parent's end before this import
 """
 
 
-@pytest.fixture(params=["Linux", "no waitid or prctl", "preload"])
+@pytest.fixture(params=["Linux", "no prctl", "preload"])
 def program(request: pytest.FixtureRequest, tmp_path: Path, server: Server, queue: str) -> Iterator[Process]:
     require_linux("prctl")
-    tasks = TASKS + (AS_ON_MACOS if request.param == "no waitid or prctl" else "")
+    tasks = TASKS + (AS_ON_MACOS if request.param == "no prctl" else "")
     process = Process(tmp_path, tasks, server, queue, "--pool", "1", *["--preload"] * (request.param == "preload"))
     yield process
     process.signal(signal.SIGTERM)

@@ -98,7 +98,7 @@ async def start():
 def on_the_loop(work):
     return asyncio.run_coroutine_threadsafe(work, loop).result()
 
-# From Python 3.14, all_tasks() in the loop's second thread leaves out the tasks that the main thread created.
+# all_tasks() in the loop's second thread leaves out the tasks that the main thread created.
 tasks_of_main_thread = set()
 
 async def cancel_all():

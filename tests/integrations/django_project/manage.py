@@ -1,4 +1,4 @@
-"""The project that tests/integrations/test_django.py runs, on Django's own tasks or on their backport."""
+"""The project that tests/integrations/test_django.py runs."""
 
 import os
 

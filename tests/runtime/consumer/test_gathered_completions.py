@@ -43,7 +43,7 @@ class Backlog:
         """How many of the next jobs end as soon as they start."""
 
     def route(self, job: Claimed) -> object:
-        """Return an outcome for a job that ends at its start. A coroutine can end that early only from Python 3.12."""
+        """Return an outcome for a job that ends at its start."""
         if not self.end_at_once:
             return self._run(job)
         self.end_at_once -= 1

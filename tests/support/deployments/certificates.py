@@ -18,7 +18,7 @@ class Authority:
         return ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-keyout", f"{name}.key"]
 
     def found(self) -> None:
-        # Since Python 3.13, a CA certificate must have the keyUsage extension.
+        # Python refuses a CA certificate without the keyUsage extension.
         usage = ["-addext", "keyUsage=critical,keyCertSign,cRLSign"]
         subject = ["-subj", "/CN=test authority", "-days", "2"]
         self.openssl("req", "-x509", *self.key("ca"), "-out", "ca.pem", *subject, *usage)

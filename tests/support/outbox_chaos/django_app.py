@@ -9,6 +9,7 @@ import django
 from django.conf import settings
 from django.core.management import call_command
 from django.db import Error, connection, transaction
+from django.tasks import task
 
 from support.outbox_chaos.common import (
     OPTIONS,
@@ -29,7 +30,6 @@ settings.configure(
 )
 django.setup()
 mq, outbox = import_module("echomq.django").mq, import_module("echomq.django.outbox")
-task = import_module("django.tasks" if django.VERSION >= (6,) else "django_tasks").task
 
 
 def create_tables() -> None:

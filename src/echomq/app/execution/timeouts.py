@@ -70,8 +70,8 @@ class Limit:
         self._deadlines.drop(self)
         if not self.expired:
             return
-        # Before Python 3.13, a task group that has failed leaves the task's count of cancellations too high. So ask the
-        # worker whether it has cancelled the task too. Without a worker, count only from the timeout's expiry.
+        # The job's own code may have cancelled the task and caught that, which leaves the task's count too high. So ask
+        # the worker whether it has cancelled the task too. Without a worker, count only from the timeout's expiry.
         was_cancelled_again = self._task.uncancel() > self._cancelling
         has_other_cause = was_cancelled_again if self._active is None else self._active.interrupted
         if type(error) is asyncio.CancelledError and not has_other_cause:

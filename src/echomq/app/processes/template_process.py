@@ -137,7 +137,6 @@ class _TemplateLoop:
             child.status.close()
             with suppress(PermissionError):
                 os.kill(pid, child.death_signal)
-        assert hasattr(os, "waitid")  # macOS may lack it, but only Linux has a template
         if not child.has_exited and (end := os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)):
             child.has_exited = True
             if child.death_signal == signal.SIGKILL:

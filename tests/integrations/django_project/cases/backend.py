@@ -12,7 +12,6 @@ from datetime import datetime, timedelta
 from importlib import import_module
 from unittest import mock
 
-import django
 import pytest
 from asgiref.sync import ThreadSensitiveContext, async_to_sync
 from django.conf import settings
@@ -423,10 +422,9 @@ class Definitions(Committing):
             with pytest.raises(getattr(errors, "InvalidTask", None) or errors.InvalidTaskError, match="'other'"):
                 tasks.echo.using(queue_name="other")
 
-    def test_a_result_can_be_pickled_where_django_allows_it(self):
+    def test_a_result_can_be_pickled(self):
         result = tasks.dies.enqueue()
-        if django.VERSION >= (6, 1):
-            assert refreshed(pickle.loads(pickle.dumps(result))).task == tasks.dies
+        assert refreshed(pickle.loads(pickle.dumps(result))).task == tasks.dies
 
     def test_another_server_in_overridden_settings_is_refused(self):
         with with_options(url="valkey://localhost:1"), pytest.raises(ImproperlyConfigured, match=r"mq\.testing"):

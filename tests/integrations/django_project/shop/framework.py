@@ -1,8 +1,8 @@
-"""Django's own tasks where it has them, else the backport."""
+"""Django's own tasks, and the names of both packages that the project uses."""
 
-from importlib import import_module
-from importlib.util import find_spec
+from django import tasks
+from django.tasks import exceptions, signals, task
 
-PACKAGES = [name for name in ("django.tasks", "django_tasks") if find_spec(name)]
-tasks, signals, exceptions = (import_module(PACKAGES[0] + each) for each in ("", ".signals", ".exceptions"))
-task = tasks.task
+__all__ = ["PACKAGES", "exceptions", "signals", "task", "tasks"]
+
+PACKAGES = ["django.tasks", "django_tasks"]

@@ -121,7 +121,6 @@ def _is_safe_to_fork() -> bool:
         threads = len(list(Path("/proc/self/task").iterdir()))
     except OSError:
         return False
-    assert hasattr(os, "waitid")  # macOS may lack it, but has no /proc either
     try:
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     except ChildProcessError:

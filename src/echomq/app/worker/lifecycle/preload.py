@@ -91,8 +91,7 @@ def _warn_of_connections(addresses: str) -> None:
 def _warn_of_threads() -> None:
     threads = threading.enumerate()
     names = [thread.name for thread in threads if thread is not threading.current_thread()]
-    # Ask the system for this thread's id. After the fork of `leave_pid_1`, older Pythons keep the parent's `native_id`.
-    python_ids = {str(threading.get_native_id()), *(str(thread.native_id) for thread in threads)}
+    python_ids = {str(thread.native_id) for thread in threads}
     names += (f"{name} (native)" for name in _native_threads(python_ids))
     if names := [name for name in dict.fromkeys(names) if not _HARMLESS_THREADS.match(name)]:
         log.warning(
