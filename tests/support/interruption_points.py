@@ -1,7 +1,8 @@
 """Raises an exception at a chosen one of the points at which CPython would run a signal handler.
 
 Those points are the start of a function, the end of a call and a backward jump. CPython skips the end of most calls of
-Python functions, so this is stricter than real signals.
+Python functions, so this is stricter than real signals. It never runs a handler between a built-in `__enter__` and the
+block of its `with` statement, so that is no point.
 """
 
 from __future__ import annotations
@@ -30,6 +31,11 @@ def interrupted_at_each_point(
             assert raised is None
             return
         yield interruption.place, raised
+
+
+def _is_entering_with(frame: FrameType) -> bool:
+    """Return whether the frame's current call is that of `__enter__` by a `with` statement."""
+    return frame.f_code.co_code[frame.f_lasti - 2] == dis.opmap["LOAD_SPECIAL"]
 
 
 class _Interruption:
@@ -66,7 +72,8 @@ class _Interruption:
     def _profile(self, frame: FrameType, event: str, _: object) -> None:
         self._is_in_unreported_call = False
         # Closing an unfinished generator also counts as its call and return, but runs no signal handler.
-        if event == "c_return" or (event in ("call", "return") and not frame.f_code.co_flags & inspect.CO_GENERATOR):
+        is_function = event in ("call", "return") and not frame.f_code.co_flags & inspect.CO_GENERATOR
+        if is_function or (event == "c_return" and not _is_entering_with(frame)):
             self._reach(frame, event)
 
     def _trace(self, frame: FrameType, *_: object) -> Callable[..., object]:
@@ -76,7 +83,8 @@ class _Interruption:
         def follow(frame: FrameType, event: str, _: object) -> Callable[..., object]:
             nonlocal previous
             if event == "opcode":
-                if previous == -1 and frame.f_code.co_flags & inspect.CO_GENERATOR:
+                # Closing a generator starts at code without a line, which runs no signal handler.
+                if previous == -1 and frame.f_code.co_flags & inspect.CO_GENERATOR and frame.f_lineno is not None:
                     self._reach(frame, "generator resumed")
                 was_in_call, jumped_back = self._is_in_unreported_call, frame.f_lasti < previous
                 self._is_in_unreported_call, previous = frame.f_code.co_code[frame.f_lasti] in _CALLS, frame.f_lasti
