@@ -18,7 +18,7 @@ from echomq.app.payload import encoding
 from echomq.app.payload.signature import Arguments
 from echomq.errors import EnvelopeError, JobDefinitionError, SerializationError
 
-pydantic = pytest.importorskip("pydantic", reason="it has no wheel for every Python")
+pydantic = pytest.importorskip("pydantic")
 
 
 class Order(pydantic.BaseModel):
