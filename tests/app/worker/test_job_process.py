@@ -76,7 +76,7 @@ def test_hooks_and_middleware_run_in_the_job_process_and_callbacks_in_the_worker
             *("child before apart", "child apart 1 db 7", "child after apart 1"),
             *("child before apart", "child apart 0 db 7"),
             *("worker before success", "worker success 1 [1]", "worker after success None"),
-            *("worker before dead", "worker dead ZeroDivisionError: integer division or modulo by zero"),
+            *("worker before dead", "worker dead ZeroDivisionError: division by zero"),
             "worker after dead None",
         ]
     )
