@@ -507,7 +507,7 @@ def test_import_without_django_names_the_package_to_install() -> None:
 
 
 def test_backend_on_a_django_without_tasks_names_the_version_to_install() -> None:
-    done = python("-c", "import sys; sys.modules['django.tasks'] = None; from echomq.django import Backend")
+    done = python("-c", "import sys; sys.modules['django.tasks'] = None; import echomq.django._framework")
     assert "pip install 'django>=6.1.3'" in done.stderr
 
 
