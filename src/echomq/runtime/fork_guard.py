@@ -64,6 +64,9 @@ def _after_fork_in_child() -> None:
     for loop, thread in list(_loops.values()):
         if thread != threading.get_ident() or loop.is_closed():
             continue  # only an open loop in the thread that forked can run in the child
+        # asyncio forgets the running loop in a child, and so reports an error when the task that forked ends its step.
+        # The child is about to exit with a message of its own, so drop that report.
+        loop.set_exception_handler(lambda _loop, _context: None)
         loop.call_soon(end_copy)
         ready: object = getattr(loop, "_ready", None)
         if isinstance(ready, deque):
