@@ -13,23 +13,25 @@ from echomq.identity.instants import parse_instant
 _END_OF_DAY: Final = time(23, 59, 59, 999_000)
 
 Zone: TypeAlias = Annotated[
-    str | None, typer.Option("--tz", metavar="ZONE", help="The time zone for all times, such as Europe/Berlin.")
+    str | None, typer.Option("--tz", metavar="ZONE", description="The time zone for all times, such as Europe/Berlin.")
 ]
 Next: TypeAlias = Annotated[
-    int | None, typer.Option("--next", metavar="N", parser=integer(1, 1_000), help="Show the schedule's next N runs.")
+    int | None,
+    typer.Option("--next", metavar="N", parser=integer(1, 1_000), description="Show the schedule's next N runs."),
 ]
 Start: TypeAlias = Annotated[
-    str | None, typer.Option("--start", metavar="TIME", help="Do not run the schedule before this time.")
+    str | None, typer.Option("--start", metavar="TIME", description="Do not run the schedule before this time.")
 ]
 End: TypeAlias = Annotated[
-    str | None, typer.Option("--end", metavar="TIME", help="Do not run the schedule after this time or date.")
+    str | None, typer.Option("--end", metavar="TIME", description="Do not run the schedule after this time or date.")
 ]
 Exclude: TypeAlias = Annotated[
     list[str] | None,
     typer.Option(
         "--exclude",
         metavar="DAYS",
-        help="Skip the runs on a date (2026-12-24), in a range of dates (2026-12-27..2026-12-31), or matching a cron "
+        description="Skip the runs on a date (2026-12-24), in a range of dates (2026-12-27..2026-12-31), or matching a "
+        "cron "
         "expression. May be repeated.",
     ),
 ]

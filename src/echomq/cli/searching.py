@@ -24,7 +24,7 @@ Since: TypeAlias = Annotated[
     typer.Option(
         "--since",
         metavar="TIME",
-        help="Select only jobs that finished (or were sent, if unfinished) since this time, such as 12h (ago), "
+        description="Select only jobs that finished (or were sent, if unfinished) since this time, such as 12h (ago), "
         "22:00, yesterday or '2027-01-04 9:00'.",
     ),
 ]
@@ -33,14 +33,16 @@ Until: TypeAlias = Annotated[
     typer.Option(
         "--until",
         metavar="TIME",
-        help="Select only jobs that finished (or were sent, if unfinished) by this time. "
+        description="Select only jobs that finished (or were sent, if unfinished) by this time. "
         "A date without a time includes that whole day.",
     ),
 ]
 Zone: TypeAlias = Annotated[
     str | None,
     typer.Option(
-        "--tz", metavar="ZONE", help="The time zone for --since and --until. Default: the app's time zone, or UTC."
+        "--tz",
+        metavar="ZONE",
+        description="The time zone for --since and --until. Default: the app's time zone, or UTC.",
     ),
 ]
 

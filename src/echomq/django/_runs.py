@@ -6,6 +6,7 @@ import inspect
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import cached_property
 from typing import Any
 
 from asgiref.sync import async_to_sync, sync_to_async
@@ -25,7 +26,6 @@ from echomq.django._results import as_sent, as_stored, for_signals, result_of, u
 from echomq.identity.callables import is_awaitable
 from echomq.identity.errors import EchoMQError
 from echomq.identity.tracebacks import traceback_text
-from echomq.protocol.fast_values import Cached
 from echomq.protocol.replies import State
 
 
@@ -46,7 +46,7 @@ class _Run:
         self._started = datetime.now(UTC)
         self.args = (base.TaskContext(task_result=self.result), *args) if task.takes_context else args
 
-    @Cached
+    @cached_property
     def result(self) -> base.TaskResult[..., Any]:
         """The `TaskResult`, which is built only for a signal or a task's context."""
         job = self._job

@@ -24,15 +24,15 @@ def conformance(
         str | None,
         typer.Argument(
             metavar="URL",
-            help="The server to check. Default: the app's server, then $ECHOMQ_URL, then the embedded server.",
+            description="The server to check. Default: the app's server, then $ECHOMQ_URL, then the embedded server.",
             show_default=False,
         ),
     ] = None,
     wire: WireText = None,
     only: Annotated[
-        list[str] | None, typer.Option(help="Run only this scenario. May be repeated.", metavar="NAME")
+        list[str] | None, typer.Option(description="Run only this scenario. May be repeated.", metavar="NAME")
     ] = None,
-    json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
+    json: Annotated[bool, typer.Option("--json", description="Print one JSON object and nothing else.")] = False,
     fence: Fence = None,
 ) -> None:
     """Check that a server follows the protocol.

@@ -20,11 +20,11 @@ def demo(
         str | None,
         typer.Argument(
             metavar="FOLDER",
-            help="The folder whose files to hash. Default: Python's standard library.",
+            description="The folder whose files to hash. Default: Python's standard library.",
             show_default=False,
         ),
     ] = None,
-    json: Annotated[bool, typer.Option("--json", help="Print only the totals, as JSON.")] = False,
+    json: Annotated[bool, typer.Option("--json", description="Print only the totals, as JSON.")] = False,
 ) -> None:
     """Run a demo that hashes files with jobs.
 

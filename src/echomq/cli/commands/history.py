@@ -20,12 +20,12 @@ _OPTIONAL_COLUMNS: Final = (">per min", ">max wait", ">max run")
 def history(
     queue: AnyQueue = None,
     name: Annotated[
-        str | None, typer.Option("--name", metavar="NAME", help="Show the history of the job with this name.")
+        str | None, typer.Option("--name", metavar="NAME", description="Show the history of the job with this name.")
     ] = None,
     period: Annotated[
-        str, typer.Option("--period", metavar="PERIOD", help="The period to show: the last hour, day or month.")
+        str, typer.Option("--period", metavar="PERIOD", description="The period to show: the last hour, day or month.")
     ] = "hour",
-    total: Annotated[bool, typer.Option("--total", help="Show the combined history of all job names.")] = False,
+    total: Annotated[bool, typer.Option("--total", description="Show the combined history of all job names.")] = False,
     url: Url = None,
     fence: Fence = None,
     wire: WireText = None,

@@ -13,7 +13,7 @@ Examples:
 """
 
 
-module = typer.Typer(no_args_is_help=True, help=_HELP)
+module = typer.Typer(no_args_is_help=True, description=_HELP)
 
 
 @module.command()

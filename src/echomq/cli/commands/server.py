@@ -12,7 +12,7 @@ def server(
     home: Annotated[
         Path | None,
         typer.Option(
-            help="The server's data folder. Default: the app's folder, then $ECHOMQ_HOME, then .echomq.",
+            description="The server's data folder. Default: the app's folder, then $ECHOMQ_HOME, then .echomq.",
             metavar="FOLDER",
         ),
     ] = None,
@@ -20,7 +20,8 @@ def server(
         bool | None,
         typer.Option(
             "--durable/--no-durable",
-            help="Sync every write, or once a second. Default: as the app says, else every write except on macOS.",
+            description="Sync every write, or once a second. Default: as the app says, else every write except on "
+            "macOS.",
             show_default=False,
         ),
     ] = None,

@@ -13,14 +13,23 @@ from echomq.cli.shared import Fence, Json, Url, WireText, Yes, confirm, connecte
 
 def signal(
     job_id: Annotated[
-        str, typer.Argument(metavar="ID", help="The job's id, or the own_id that it was sent with.", show_default=False)
+        str,
+        typer.Argument(
+            metavar="ID", description="The job's id, or the own_id that it was sent with.", show_default=False
+        ),
     ],
-    name: Annotated[str, typer.Argument(metavar="NAME", help="The signal's name.", show_default=False)],
-    value: Annotated[str, typer.Argument(metavar="VALUE", help="The signal's value, as JSON.", show_default=False)],
+    name: Annotated[str, typer.Argument(metavar="NAME", description="The signal's name.", show_default=False)],
+    value: Annotated[
+        str, typer.Argument(metavar="VALUE", description="The signal's value, as JSON.", show_default=False)
+    ],
     queue: Annotated[
         str | None,
         typer.Option(
-            "--queue", "-q", metavar="QUEUE", help="The job's queue. Default: search all queues.", callback=queue_name
+            "--queue",
+            "-q",
+            metavar="QUEUE",
+            description="The job's queue. Default: search all queues.",
+            callback=queue_name,
         ),
     ] = None,
     yes: Yes = False,

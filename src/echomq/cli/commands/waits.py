@@ -15,10 +15,13 @@ HEADINGS: Final = ("queue", "name", "waits for", ">jobs")
 def waits(
     queue: AnyQueue = None,
     limit: Annotated[
-        int, typer.Option("--most", "-n", metavar="N", parser=integer(1), help="List at most N groups of jobs.")
+        int, typer.Option("--most", "-n", metavar="N", parser=integer(1), description="List at most N groups of jobs.")
     ] = 20,
     scan: Annotated[
-        int, typer.Option("--scan", metavar="N", parser=integer(1), help="Examine at most N scheduled jobs per queue.")
+        int,
+        typer.Option(
+            "--scan", metavar="N", parser=integer(1), description="Examine at most N scheduled jobs per queue."
+        ),
     ] = 10_000,
     url: Url = None,
     fence: Fence = None,
