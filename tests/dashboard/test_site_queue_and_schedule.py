@@ -92,6 +92,15 @@ def test_queue_limit_can_be_set_is_prefilled_in_the_form_and_can_be_cleared(mq, 
     assert getattr(mq.queue(queue).info(), name) is None
 
 
+def test_form_for_dead_jobs_offers_the_default_and_can_replace_and_restore_it(mq, queue):
+    mq.queue(queue).pause()
+    for typed, offered in (("default", "default"), ("", ""), ("default", "default")):
+        setting(mq, "keep_dead_for", typed)
+        form = Seen(Site(mq), f"/q/ask?do=set-queue&queue={queue}&setting=keep_dead_for", {})
+        assert f'name="value" value="{offered}"' in form.source
+        assert (mq.queue(queue).info().keep_cancelled_for is None) == (typed == "")
+
+
 def test_limit_that_deletes_dead_jobs_needs_confirmation(mq, queue, monkeypatch):
     for _ in range(103):
         dead(mq, "Refused")

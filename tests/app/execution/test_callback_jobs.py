@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 import pydantic
 import pytest
+from pydantic import BaseModel
 
 from echomq import (
     Cancel,
@@ -29,7 +30,7 @@ from echomq import (
 )
 from echomq.errors import JobDefinitionError, ResultError
 from echomq.protocol.keys import keys
-from support.apps import burst, envelope, orphaned
+from support.apps import burst, envelope, live_worker, orphaned
 from support.servers import Server, wait_until
 
 
@@ -269,6 +270,29 @@ def test_success_without_its_result_can_be_shown_compared_and_sent_on(mq: EchoMQ
     mq.jobs["success"].enqueue(success)
     burst(mq)
     assert received == [success]
+
+
+class Note(BaseModel):
+    text: str = ""
+
+
+def test_success_without_its_result_can_be_sent_beside_a_model(mq: EchoMQ) -> None:
+    @mq.job(name="both")
+    def both(success: Success, note: Note) -> list[str]:
+        return [success.result_error, *note.model_fields_set]
+
+    job = both.enqueue(Success(mint(), "work", "queue", 1, result_error="too large"), Note())
+    burst(mq)
+    assert job.get(0) == ["too large"]
+
+
+@pytest.mark.slow
+def test_outcome_that_exceeds_the_servers_limit_is_reported(start_server, caplog: pytest.LogCaptureFixture) -> None:
+    with EchoMQ(start_server(options=["--proto-max-bulk-len", str(1 << 20)]).url) as mq:
+        told = mq.job(name="told")(lambda success: None)
+        mq.job(name="echo", on_success=told)(lambda text: text).enqueue("x" * 600_000)
+        with live_worker(mq):
+            wait_until(lambda: "proto-max-bulk-len" in caplog.text, what="the error in the log")
 
 
 def test_dict_has_either_the_result_or_the_reason_why_it_was_not_stored(mq: EchoMQ) -> None:

@@ -59,21 +59,22 @@ def test_cancel_skips_a_job_whose_signal_came_during_the_question(confirmed, mq)
     assert (report[:5], paid.state(), unpaid.state()) == ("1 job", State.COMPLETED, State.DEAD)
 
 
-def test_cancel_does_not_count_delayed_jobs_that_died_during_the_question(confirmed, mq):
+def test_cancel_withdraws_a_job_that_failed_during_the_question_and_skips_a_cancelled_one(confirmed, mq):
     later = mq.job(name="later", max_attempts=1)(lambda: 1 / 0).after(hours=1)
     dies, withdrawn, comes_due = (later.enqueue() for _ in range(3))
     report = confirmed(
         "--state scheduled --cancel", lambda: (dies.promote(), burst(mq), withdrawn.cancel(), comes_due.promote())
     )
-    assert (report, comes_due.state()) == ("1 job cancelled; 2 skipped (state changed)", State.DEAD)
+    assert (report, comes_due.state()) == ("2 jobs cancelled; 1 skipped (state changed)", State.DEAD)
+    assert dies.info().error.startswith("cancelled, after ZeroDivisionError")
 
 
-def test_cancel_counts_a_parent_that_died_of_its_cancelled_child_but_not_one_whose_child_failed(confirmed, mq):
+def test_cancel_counts_a_parent_that_died_of_its_child_in_the_meantime(confirmed, mq):
     step = mq.job(name="step", max_attempts=1)(lambda: 1 / 0)
     flow(step.s(), [step.after(days=7).s()]).enqueue()
     flow(step.s(), [step.s()]).enqueue()
     report = confirmed("--state scheduled --state awaiting_children --cancel", lambda: burst(mq))
-    assert report == "2 jobs cancelled; 1 skipped (state changed)"
+    assert report == "3 jobs cancelled"
 
 
 def test_state_dead_retries_no_withdrawn_work_and_says_how_to_run_it(run_cli, mq):
