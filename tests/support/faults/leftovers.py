@@ -15,7 +15,8 @@ JobKey = tuple[str, str]
 _ROW = re.compile(r"emq:\{(\w+)\}:job:(JOB\w{11})")
 _WORK_TO_DO = re.compile(r"emq:\{\w+\}:(owed|flow:outbox|flow:adding|flow:backup)")
 _PERMANENT = re.compile(
-    r"\{emq\}:.*|emq:\{\w+\}:(meta|wake|dead|schedule|declared|turn|workers.*|metrics:.*|(cron|repeat|plans)(:.*)?)"
+    r"\{emq\}:.*|emq:\{\w+\}:(meta|wake|dead|schedule|declared|turn|workers.*|metrics:.*|(cron|repeat|plans)(:.*)?"
+    r"|withdrawn(:scan)?)"
 )
 """The keys that need no expiry, because their number does not grow with the number of jobs."""
 
