@@ -190,3 +190,13 @@ def test_outbox_row_with_another_functions_own_id_stays_until_the_id_is_free(mq,
     assert outbox[0].flush() == 1
     burst(mq)
     assert ran == ["kept"]
+
+
+@pytest.mark.leaves_unsound("two jobs are each other's parents")
+@pytest.mark.deadline(30)
+def test_retry_ends_although_corrupt_links_make_a_cycle(mq, queue, remind):
+    first, second = remind.enqueue(), remind.enqueue()
+    first.cancel(), second.cancel()
+    for job, parent in ((first, second), (second, first)):
+        mq.connection().execute("HSET", keys(queue).job(job.id), "parent", parent.id)
+    assert first.retry()
