@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
 from typing import Any
 
@@ -15,7 +15,7 @@ from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.verbs import workers
 from echomq.runtime.maintenance.heartbeat import Heartbeat
 from echomq.scheduling.fire_call import fire_call
-from support.schedule_syncs import sync
+from support.schedule_syncs import SOURCES, sync, sync_of
 from support.servers import Server, wait_until
 
 HOURLY = Every(hours=1, name="n")
@@ -27,13 +27,21 @@ def report(whom: str = "all") -> None: ...
 
 class Deployment:
     def __init__(self, server: Server, stack: ExitStack) -> None:
-        self._server, self._stack = server, stack
+        self.url, self._stack = server.url, stack
         self.raw = stack.enter_context(server.client())
 
     def version(
-        self, queue: str | None, schedule: Any = HOURLY, job: str = "report", *aliases: str, **options: Any
+        self,
+        queue: str | None,
+        schedule: Any = HOURLY,
+        job: str = "report",
+        *aliases: str,
+        source: str = "",
+        **options: Any,
     ) -> EchoMQ:
-        mq = self._stack.enter_context(EchoMQ(self._server.url, **options))
+        """Versions count as having different source files, unless they are given the same `source`."""
+        mq = self._stack.enter_context(EchoMQ(self.url, **options))
+        SOURCES[mq] = source or mint()
         mq.job(name=job, aliases=aliases, queue=queue, schedule=schedule)(report)
         return mq
 
@@ -82,19 +90,17 @@ def start(mq: EchoMQ, *, prune: bool = False) -> None:
 
 
 class Live:
-    """A started worker on another host. `source` is its source digest; `info` overrides fields of its heartbeat."""
+    """A started worker on another host. `info` overrides fields of its heartbeat."""
 
-    def __init__(self, mq: EchoMQ, source: str = "", *, prune: bool = False, **info: Any) -> None:
-        self.mq, self.sync, self._source, self._info = mq, ScheduleSync(mq, mq.queues, prune=prune), source, info
+    def __init__(self, mq: EchoMQ, *, prune: bool = False, queues: Sequence[str] = (), **info: Any) -> None:
+        self.mq, self.sync, self._info = mq, sync_of(mq, queues or mq.queues, prune=prune), info
         self.who = self.sync.identity()
         self.beat()
         self._search()
 
     def beat(self) -> None:
-        for queue in self.mq.queues:
+        for queue in self.sync.queues:
             info = json.loads(str(Heartbeat(queue, self.who, tuple, lambda: 1).beat().args[1], "utf-8"))  # type: ignore[arg-type]
-            if self._source:
-                info["schedules"] = dict.fromkeys(info["schedules"], self._source)
             self.mq.run(workers.beat(queue, self.who.name, json.dumps(info | {"host": "far"} | self._info)))
 
     def _search(self) -> None:
@@ -111,7 +117,7 @@ class Live:
         self.mq.run(self.sync.clear_up(20))
 
     def stop(self) -> None:
-        for queue in self.mq.queues:
+        for queue in self.sync.queues:
             self.mq.run(workers.unregister(queue, self.who.name))
 
 

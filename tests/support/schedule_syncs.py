@@ -3,14 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from weakref import WeakKeyDictionary
 
 from echomq import EchoMQ
 from echomq.app.worker.declared_schedules.schedule_sync import ScheduleSync, SyncReport
 from echomq.protocol.call import Plan
 
+SOURCES: WeakKeyDictionary[EchoMQ, str] = WeakKeyDictionary()
+"""Stands in for the digests of their source files, for apps that a test defines in one file."""
+
+
+def sync_of(mq: EchoMQ, queues: Sequence[str], *, prune: bool = False) -> ScheduleSync:
+    syncing = ScheduleSync(mq, queues, prune=prune)
+    for declaration in syncing.declared.values():
+        declaration.labels["source"] = SOURCES.get(mq, declaration.labels["source"])
+    return syncing
+
 
 def sync(mq: EchoMQ, queues: Sequence[str], *, prune: bool = False, search: Sequence[str] = ()) -> Plan[SyncReport]:
-    syncing = ScheduleSync(mq, queues, prune=prune)
+    syncing = sync_of(mq, queues, prune=prune)
     while syncing.leftovers is None or syncing.created:
         yield from syncing.search([*queues, *(search or mq.scope()[1])])
     return syncing.report

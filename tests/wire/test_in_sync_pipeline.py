@@ -7,7 +7,7 @@ from datetime import timedelta
 
 import pytest
 
-from echomq import EchoMQ, Worker, cron, flow, jobs, mint
+from echomq import EchoMQ, Every, Worker, cron, flow, jobs, mint
 from echomq.errors import DisconnectedError, ReplicationError, ServerError
 from echomq.protocol.verbs.repeat import Registration
 from echomq.wire import aconnect, connect, in_sync, in_sync_pipeline, replication
@@ -17,6 +17,7 @@ from support.apps import burst
 from support.consumer_scene import until
 from support.deployments.sentinel import SentinelServers
 from support.replica_scenes import PATIENT, calls_of, frozen, has, start_backup, wait_for_offsets
+from support.schedule_syncs import sync
 from support.servers import wait_until
 
 pytestmark = pytest.mark.usefixtures("start_sentinels")  # so that these run on every kind of server
@@ -226,10 +227,10 @@ def test_full_server_accepts_an_unchanged_schedule(three, queue, query):
 
 def test_starting_worker_does_not_wait_for_replicas_to_confirm_an_unchanged_schedule(three, queue, strict):
     with EchoMQ(three.url + PATIENT, patience=30, default_queue=queue) as mq:
-        schedule = mq.job(name="send")(lambda: None).every(hours=1, name="hourly")
-        mq.run(schedule.plan((), {}, "shop"))
+        mq.job(name="send", schedule=Every(hours=1))(lambda: None)
+        mq.run(sync(mq, mq.queues))
         waits = calls_of("wait", three.primary)
-        assert mq.run(schedule.plan((), {}, "shop")).verdict is Registration.UNCHANGED
+        assert mq.run(sync(mq, mq.queues)).changed == 0
         assert calls_of("wait", three.primary) == waits
 
 

@@ -24,13 +24,16 @@ def check_module(name: str) -> str:
     return name
 
 
-def job_name(function: Callable[..., object]) -> str:
-    """Return a job's default name: `module.function`, with the module named as a worker would import it."""
+def module_of(function: Callable[..., object]) -> str:
+    """Return the name under which a worker would import a function's module."""
     module = str(getattr(function, "__module__", None) or "__main__")
-    if module in _SCRIPT:
-        module = script_module(sys.modules.get(module)) or "__main__"
+    return script_module(sys.modules.get(module)) or "__main__" if module in _SCRIPT else module
+
+
+def job_name(function: Callable[..., object]) -> str:
+    """Return a job's default name: `module.function`."""
     # Use `__qualname__`, so that nested functions with the same name get different job names.
-    return f"{module}.{getattr(function, '__qualname__', '')}"
+    return f"{module_of(function)}.{getattr(function, '__qualname__', '')}"
 
 
 def names_by_path(function: Callable[..., object]) -> list[str]:

@@ -25,7 +25,7 @@ SLOT_CHECK: Final = "slot check"
 """The verb of a read that asks whether a hash slot is moving. It is not retried either."""
 
 ADVISORY_READ: Final = "advisory read"
-"""The verb of a read that can only lead to a warning, which is not worth waiting for in an outage."""
+"""The verb of a read that its caller can do without, so that it is not worth waiting for in an outage."""
 
 IDLE_S: Final = 5.0
 """After this many idle seconds, ping before the next call, because a proxy may have silently dropped the connection."""

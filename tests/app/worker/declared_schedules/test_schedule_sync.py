@@ -99,7 +99,7 @@ def test_undeclared_schedules_are_removed_only_with_prune(server: Server, queue:
         mq.jobs["digest"].every(hours=1, name="plain").register()
     with app(server, queue, Every(hours=2)) as mq:
         assert synced(mq).removed == ()
-        assert names(mq) == ["by hand", "digest", "nightly", "plain"]
+        assert [each.name for each in mq.schedules(resting=True) if each.resting] == ["nightly"]
         assert synced(mq, prune=True).removed == ((queue, "nightly"),)
         assert names(mq) == ["by hand", "digest", "plain"]
     with app(server, queue, None) as mq:
@@ -214,14 +214,13 @@ async def test_registration_is_retried_until_the_server_accepts_writes(
     assert caplog.text.count("could not update the declared schedules") == 1
 
 
-def test_schedule_removed_from_the_code_is_logged_with_the_remove_command(
+def test_run_of_a_schedule_whose_job_is_unknown_is_logged_with_the_remove_command(
     server: Server, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     with app(server, queue, Every(hours=1, name="my digest")) as mq:
         synced(mq)
     with app(server, queue, None, name="other") as mq:
         burst(mq)
-    assert f"`echomq schedules {queue} 'my digest' --remove`" in caplog.text
     assert "a schedule creates it" in caplog.text
     assert f"`echomq schedules {queue} NAME --remove` ends it" in caplog.text
 

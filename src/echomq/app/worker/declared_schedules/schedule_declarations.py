@@ -7,15 +7,16 @@ To find out which live workers declare a schedule, see `schedule_declarers.py`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from functools import cached_property
-from typing import Any, cast
+from itertools import islice
+from typing import Any, Final, cast
 
 import msgspec
 
 from echomq.app.app import App
-from echomq.app.default_names import job_name
+from echomq.app.default_names import job_name, module_of
 from echomq.app.errors import EnvelopeError
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import decode, decode_body, name_in
@@ -23,8 +24,12 @@ from echomq.app.schedules.declared import DeclaredSchedule
 from echomq.app.schedules.job_schedule import definition_for
 from echomq.app.schedules.registration import same_times
 from echomq.app.schedules.schedule_options import Timing
+from echomq.app.worker.declared_schedules.schedule_declarers import Declarer, source_digest
 from echomq.protocol.schedule_records import ScheduleDefinition
 from echomq.protocol.stored_schedules import SchedulePlace, StoredSchedule
+
+_MAX_JOBS_STORED: Final = 10
+"""How many of its app's job names a schedule stores. Each firing reads them, and one that remains is enough."""
 
 
 def owner_of(job: JobFunction[..., Any]) -> str:
@@ -57,6 +62,9 @@ class Declaration:
         self.labels = {
             "app": mq.default_queue,
             "packages": "\n".join(sorted(packages)),
+            "module": module_of(job.function),
+            "jobs": "\n".join(islice(cast("App", mq).jobs, _MAX_JOBS_STORED)),
+            "source": source_digest(self.owner),
             "aliases": "\n".join(job.defaults.aliases),
             "formerly": msgspec.json.encode(self.formerly).decode() if formerly else "",
         }
@@ -90,6 +98,14 @@ class Declaration:
         is_renamed = job_in(stored) != self.job.name and self.job.name in stored.text("aliases").split("\n")
         return stored.json("formerly", SchedulePlace) == self.place or (is_renamed and self.has_job_of(stored))
 
+    def is_sibling_of(self, stored: StoredSchedule, declarers: Iterable[Declarer] = ()) -> bool:
+        """Whether the same source files declared `stored` with other settings, such as another tenant's queue.
+
+        0.12 doesn't store the digest of the source files, but has it in the heartbeats of `declarers`.
+        """
+        sources = (stored.text("source"), *(worker.schedules[stored.place.name] for worker in declarers))
+        return self.labels["source"] in sources and not (self.succeeds(stored) or self.precedes(stored))
+
     def has_job_of(self, stored: StoredSchedule) -> bool:
         """Whether an earlier or later version of this job declared `stored`."""
         job, name = self.job, job_in(stored)
@@ -117,6 +133,8 @@ class Declaration:
         has_name = name == self.place.name or (self.place.name == self.job.name and name == job_in(stored))
         has_call, has_queue = self.has_call_of(stored), queue == self.place.queue
         if not (is_named or has_name or has_call or len(self.job.defaults.schedules) == 1):
+            return None
+        if not has_call and self.is_sibling_of(stored):
             return None
         is_equal = has_call and same_times(definition, self.definition)
         return is_named, has_queue and (has_name or is_equal), has_name, is_equal, has_call, not stored.rests
