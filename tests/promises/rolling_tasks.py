@@ -1,6 +1,7 @@
 """The app of `test_rolling_deploy.py`, which the last release and this tree both run. It follows the manual of both.
 
-The new code has one more job, and moves a schedule to another queue. Each event is a line of JSON in a shared file.
+The new code has one more job, moves a schedule to another queue, and deletes another. Each event is a line of JSON in a
+shared file.
 """
 
 import json
@@ -71,6 +72,11 @@ def stays() -> None:
 @mq.job(name="moves", schedule=Every(**TIMES, name="moves", queue="other" if IS_NEW else "default"))
 def moves() -> None:
     tick("moves")
+
+
+@mq.job(name="deleted", schedule=None if IS_NEW else Every(**TIMES))
+def deleted() -> None:
+    tick("deleted")
 
 
 def send_wave(wave: str) -> None:

@@ -78,7 +78,7 @@ class Site:
         wait_until(lambda: self._has_worked(stage, self.events()[before:]), seconds=60, what=f"the work of {stage}")
 
     def _has_worked(self, stage: dict[str, list[str]], events: list[dict[str, Any]]) -> bool:
-        """Whether each sender has got through a wave, each worker has run jobs of each, and both schedules fire."""
+        """Whether each sender has got through a wave, each worker has run jobs of each, and their schedules fire."""
         assert [key for key, process in self._running.items() if process.process.poll() is not None] == []
         senders, workers = ([VERSIONS[release] for release in stage[role]] for role in ("sender", "worker"))
         waves = Counter(each["version"] for each in events if each["event"] == "sent")
@@ -87,6 +87,11 @@ class Site:
         fired = {place for place, count in ticks.items() if count >= 5}
         moved = {("moves", "other" if release == "new" else "default") for release in stage["worker"]}
         are_firing = ("stays", "default") in fired and not moved.isdisjoint(fired)
+        if "old" in stage["worker"]:
+            are_firing &= ("deleted", "default") in fired
+        else:
+            with echomq.EchoMQ(self._server.url) as mq:
+                are_firing &= mq.schedule("deleted").info().resting
         return are_firing and all(waves[sender] >= 2 for sender in senders) and ran >= set(product(senders, workers))
 
 
