@@ -101,3 +101,33 @@ def test_exdate_excludes_its_occurrence(exdate: str) -> None:
 def test_unsupported_calendar_text_is_rejected_with_the_cause(text: str | list[str], cause: str) -> None:
     with pytest.raises(InvalidInputError, match=cause):
         Cron(text)
+
+
+@pytest.mark.parametrize("newline", ["\n", "\r\n", "\r\r\n"])
+@pytest.mark.parametrize(
+    ("before", "line"),
+    [
+        ("BEGIN:VALARM", "STATUS:CANCELLED"),
+        ("END:VEVENT", "status:Cancelled "),
+        ("DTEND", 'STATUS;X-BY="a:b":CANCELED'),
+        ("BEGIN:VTIMEZONE", "METHOD:CANCEL"),
+        ("END:VCALENDAR", "METHOD:CANCEL"),
+        ("DTEND", "STATUS:\n CANCELLED"),
+    ],
+)
+def test_cancelled_event_is_refused(before: str, line: str, newline: str) -> None:
+    with pytest.raises(InvalidInputError, match="the event is cancelled"):
+        Cron(OUTLOOK.replace(before, f"{line}\n{before}").replace("\n", newline))
+
+
+@pytest.mark.parametrize(
+    ("before", "line"),
+    [
+        ("DTEND", "STATUS:TENTATIVE"),
+        ("DTEND", "SUMMARY:Review of\n STATUS:CANCELLED"),
+        ("BEGIN:VTIMEZONE", "METHOD:REQUEST"),
+        ("END:VCALENDAR", "BEGIN:VTODO\nSTATUS:CANCELLED\nEND:VTODO"),
+    ],
+)
+def test_event_that_is_not_cancelled_runs(before: str, line: str) -> None:
+    assert runs(OUTLOOK.replace(before, f"{line}\n{before}")) == ["02 08", "05 08"]

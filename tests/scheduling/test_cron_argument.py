@@ -54,7 +54,7 @@ def test_cron_text_may_use_the_every_macro_a_cron_tz_prefix_or_a_dtstart_time_zo
         ("0~30 9 * * *", "jitter="),
         ("? 9 * * *", "write *"),
         ("02:30", 'cron("30 2 * * *")'),
-        ("0 0 9 ? * 2", "write the weekday's name"),
+        ("0 0 9 ? * 2", "If 1 is Sunday, write '0 0 9 ? * mon'"),
         ("0 9 * * * 2090", "six fields starts with the seconds"),
         ("0 9 * * * /bin/backup", "no year or command"),
         ("0 9 * * fri #3", "six fields"),

@@ -52,8 +52,8 @@ def test_oversized_step_is_rejected_for_new_schedules_but_parsed_for_stored_ones
 
 
 def test_largest_step_of_each_field_is_accepted() -> None:
-    assert parse_new_cron("*/60 */24 */31 */12 */7") == "*/60 */24 */31 */12 */7"
-    assert parse_new_cron("@Daily") == "0 0 * * *"
+    assert parse_new_cron("*/60 */24 */31 */12 */7").stored == "*/60 */24 */31 */12 */7"
+    assert parse_new_cron("@Daily").stored == "0 0 * * *"
 
 
 @pytest.mark.parametrize(

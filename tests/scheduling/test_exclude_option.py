@@ -110,7 +110,7 @@ def test_cron_line_fully_covered_by_exclusions_is_rejected(line: str, exclude: s
 
 def test_mutating_a_holidays_object_takes_effect_on_the_next_read() -> None:
     calendar, now_ms = country_holidays("DE"), 1_800_000_000_000
-    before = with_calendars(*parse_exclude(calendar), now_ms)
+    before = with_calendars(*parse_exclude(calendar)[:2], now_ms)
     calendar[date(2027, 5, 3)] = calendar.pop(date(2027, 5, 1))
-    after = with_calendars(*parse_exclude(calendar), now_ms)
+    after = with_calendars(*parse_exclude(calendar)[:2], now_ms)
     assert before != after == with_calendars("", [calendar.__contains__], now_ms)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import ast
 import re
+from datetime import UTC, datetime
 
 import pytest
 
-from echomq import Cron, InvalidInputError
-from echomq.scheduling.cron_syntax import parse_new_cron
+from echomq import Cron, Every, Hours, InvalidInputError
 from support.subprocesses import cli
 
 
@@ -34,45 +34,68 @@ def test_eventbridge_expression_error_suggests_the_equivalent_cron_line(theirs: 
     assert ("start= and end=" in str(refusal.value)) is ("2090" in theirs)
 
 
+FRIDAY_13 = "FREQ=MONTHLY;BYMONTHDAY=13;BYDAY=FR"
+
+
 @pytest.mark.parametrize(
-    ("line", "warning"),
+    ("line", "spellings"),
     [
-        ("0 9 ? * 2-6", "here 1 is Monday"),
-        ("0 0 9 1-7 * MON", "mon#1"),
-        ("0 9 15-21 * 5", "['0 9 15-21 * *', '0 9 * * 5']"),
-        *((f"0 9 {days}", "Celery") for days in ("2-8 * wed", "25-31 * fri", "1-7,15-21 * mon", "1-3 * mon-fri")),
-        ("0 9 */2 * mon", ""),
-        ("0 9 1 * */2", ""),
-        ("0 9 1 * ?", ""),
-        ("@weekly", ""),
-        ("0 9 ? * MON-FRI", ""),
-        ("0 9 ? * FRI#3", ""),
-        ("0 9 1-7 * *", ""),
-        ("* * * * * */5", "write '*/5 * * * * *'"),
-        ("*/15 9 * * * */2", "write '*/2 */15 9 * * *'"),
-        ("* * * * * */1", ""),
-        ("* 30 * * * */2", ""),  # 30 cannot be an hour, so the seconds do come first
-        ("0 0 9 * * */2", ""),
-        ("* * * * */2", ""),
-        ("*/5 * * * * *", ""),
+        ("0 9 1-7 * mon", [["0 9 1-7 * *", "0 9 * * mon"], "0 9 * * mon#1"]),
+        ("30 0 9 15-21 2 5,7", [["30 0 9 15-21 2 *", "30 0 9 * 2 5,7"], "30 0 9 * 2 5#3,7#3"]),
+        ("0 9 1-7 * mon-fri", [["0 9 1-7 * *", "0 9 * * mon-fri"], FRIDAY_13]),
+        ("0 9 2-8 * wed", [["0 9 2-8 * *", "0 9 * * wed"], FRIDAY_13]),
+        ("0 9 L,15W * friL", [["0 9 L,15W * *", "0 9 * * friL"], FRIDAY_13]),
+        ("0 9 31 2 mon", [["0 9 * 2 mon"], FRIDAY_13]),
+        ("0 9 ? * 2-6", ["0 9 ? * mon-fri", "0 9 ? * tue-sat"]),
+        ("0 9 ? * 1,7", ["0 9 ? * sun,sat", "0 9 ? * mon,sun"]),
+        ("0 9 ? * 0", ["0 9 ? * sun", "0 9 ? * sun"]),
+        ("0 9 ? * 0-7", ["0 9 ? * sun-sat", "0 9 * * 0-7"]),
+        ("0 0 9 ? * 6L,3#2", ["0 0 9 ? * friL,tue#2", "0 0 9 ? * satL,wed#2"]),
+        ("* * * * * */5", ["*/5 * * * * *", "0-59 * * * * */5"]),
+        ("*/15 9 * 1 * */2", ["*/2 */15 9 * 1 *", "0-59/15 9 * 1 * */2"]),
+        ("* * * * */2 */5", ["0-59/5 * * * * */2", "0-59 * * * */2 */5"]),
+        ("* * 1 * mon */5", [["*/5 * * 1 * *", "*/5 * * * * mon"]]),
     ],
 )
-def test_ambiguous_cron_line_is_accepted_with_a_warning(
-    line: str, warning: str, caplog: pytest.LogCaptureFixture
+def test_ambiguous_line_is_refused_with_an_accepted_spelling_for_each_meaning(
+    line: str, spellings: list[str | list[str]]
 ) -> None:
-    parse_new_cron.cache_clear()
-    parse_new_cron(line)
-    assert [warning in each for each in caplog.messages] == [True] * bool(warning)
+    with pytest.raises(InvalidInputError) as refusal:
+        Cron(line)
+    suggested = re.findall(r"(?:write|the lines|as in) ('.*?'|\[.*?\])", str(refusal.value))
+    assert [*map(ast.literal_eval, suggested)] == spellings
+    assert all(Cron(spelling).preview(1) for spelling in spellings)
 
 
-@pytest.mark.parametrize("line", ["0 9 2-8 * wed", "30 0 9 L,15W jan-jun friL", "0 9 1 */2 mon#2"])
-def test_list_suggested_for_a_day_or_a_weekday_has_the_same_times_and_no_warning(
-    line: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    parse_new_cron.cache_clear()
-    times = Cron(line).preview(60)
-    assert Cron(ast.literal_eval(caplog.messages[0].partition("write the list ")[2])).preview(60) == times
-    assert len(caplog.messages) == 1
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("0 9 */2 * mon", "0 9 1 * */2", "0 9 1 * ?", "@weekly", "0 9 1-7 * *"),
+        *("0 9 ? * MON-FRI", "0 9 ? * FRI#3", "0 9 ? * */2", "0 9 * * 2"),
+        *("* * * * * */1", "0 0 9 * * */2", "* * * * */2", "*/5 * * * * *"),
+        "* 30 * * * */2",  # 30 cannot be an hour, so the seconds do come first
+    ],
+)
+def test_line_with_one_meaning_is_accepted_in_silence(line: str, caplog: pytest.LogCaptureFixture) -> None:
+    assert Cron(line).preview(1)
+    assert caplog.messages == []
+
+
+@pytest.mark.parametrize(
+    "declare",
+    [
+        lambda line: Cron(["@daily", line, "FREQ=DAILY"]),
+        lambda line: Cron(f"CRON_TZ=Asia/Tokyo {line}  # a comment"),
+        lambda line: Cron("@daily", exclude=[datetime(2090, 1, 1, tzinfo=UTC).date(), line]),
+        lambda line: Cron("@every 1h", exclude=line),
+        lambda line: Every(hours=1, exclude=line),
+        lambda line: Hours("09:00-17:00", tz="UTC", exclude=line),
+    ],
+    ids=["list", "zone", "exclude", "@every", "interval", "hours"],
+)
+def test_ambiguous_line_is_refused_wherever_it_is_declared(declare) -> None:
+    with pytest.raises(InvalidInputError, match="has a day and a weekday"):
+        declare("* 9 1-7 * mon")
 
 
 @pytest.mark.parametrize(
@@ -98,9 +121,9 @@ def test_line_that_is_invalid_in_both_orders_gets_no_advice_to_move_the_seconds(
 
 
 @pytest.mark.slow
-def test_cron_command_prints_the_ambiguity_warning() -> None:
+def test_cron_command_refuses_an_ambiguous_line() -> None:
     done = cli("cron", "0 0 9 1-7 * MON")
-    assert (done.returncode, "mon#1" in done.stderr) == (0, True)
+    assert (done.returncode, "MON#1" in done.stderr) == (2, True)
 
 
 @pytest.mark.parametrize("line", ["0 0 * * *", "30 0 0 * * MON"])

@@ -9,17 +9,18 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from itertools import pairwise, product
 from random import Random
 from typing import Any
-from zoneinfo import ZoneInfo
 
 import pytest
 from dateutil.rrule import rrulestr
 
-from echomq import Cron, InvalidInputError
+from echomq import InvalidInputError
 from echomq.app.schedules.preview import read_calendars
+from echomq.app.schedules.schedule_options import cron_timing
+from echomq.scheduling.time_zones import zone
 from echomq.scheduling.timetable import Timetable, describe
 
 ZONES = [
@@ -38,7 +39,7 @@ MONTHS = ["jan", "february", "mar", "apr", "may", "june", "jul", "aug", "sept", 
 class ObservedClock:
     """When the clock read each quarter of an hour of some 400 days, or jumped over it."""
 
-    def __init__(self, zone: ZoneInfo, year: int) -> None:
+    def __init__(self, zone: tzinfo, year: int) -> None:
         self.zone = zone
         self.begin = int(datetime(year, 2, 1, tzinfo=UTC).timestamp())
         self.end = self.begin + 400 * 86_400
@@ -201,7 +202,8 @@ def compare_one(rng: Random, clock: ObservedClock) -> bool:
     expected = sorted(at * 1_000 for at in named if not any(is_out(clock.wall(at)) for _, is_out in excluded))
     lines = [each.line for each in drawn]
     try:
-        timing = Cron(lines, tz=clock.zone, exclude=[given for given, _ in excluded]).timing
+        # Unlike `Cron`, this accepts a line with a day and a weekday, which a stored schedule may have.
+        timing = cron_timing(lines, {"tz": clock.zone, "exclude": [given for given, _ in excluded]})
     except InvalidInputError as error:
         if ("removes every scheduled time" in str(error) and not expected) or (
             "would never run" in str(error) and not all(each.instants for each in drawn)
@@ -227,7 +229,7 @@ def compare_one(rng: Random, clock: ObservedClock) -> bool:
 @pytest.mark.parametrize("name", ZONES)
 def test_random_schedules_match_a_brute_force_enumeration(name: str) -> None:
     rng = Random(name + os.environ.get("ECHOMQ_TEST_SEED", ""))
-    clock = ObservedClock(ZoneInfo(name), ODD_YEARS.get(name) or rng.randint(2024, 2039))
+    clock = ObservedClock(zone(name), ODD_YEARS.get(name) or rng.randint(2024, 2039))
     compared = 0
     while compared < SCHEDULES_PER_ZONE:
         compared += compare_one(rng, clock)

@@ -44,18 +44,23 @@ class CalendarRule(NamedTuple):
 
 def unfolded(text: str) -> str:
     """Join the folded lines of a rule. For a whole event or calendar, keep only the recurrence lines."""
-    text = dedent(text.removeprefix("\N{BYTE ORDER MARK}").replace("\r\n", "\n"))
+    text = dedent(re.sub(r"\r+\n", "\n", text.removeprefix("\N{BYTE ORDER MARK}")))  # Windows can double the \r
     if "BEGIN:VEVENT" not in text.upper():
         return _FOLD.sub("", text) if "FREQ" in _FOLD.sub("", text).upper() else text
     # Read only the event, because the calendar's VTIMEZONE has RRULEs too.
-    _, *events = re.split(r"(?im)^BEGIN:VEVENT\s*$", re.sub(r"\n[ \t]", "", text))
+    _, *events = re.split(r"(?im)^BEGIN:VEVENT\s*$", text := re.sub(r"\n[ \t]", "", text))
     if len(events) != 1:
         raise InvalidInputError(
             f"the calendar has {len(events)} events, counting each moved occurrence: pass exactly one, from "
             "BEGIN:VEVENT to END:VEVENT, and indent a line further than the first only if it continues the previous "
             "line"
         )
-    lines = [line for line in re.split(r"(?im)^END:VEVENT", events[0])[0].split("\n") if _TIMING.match(line)]
+    event = re.split(r"(?im)^END:VEVENT", events[0])[0]
+    if re.search(rf"(?im)^STATUS{_PARAMETERS}: *CANCEL", event) or re.search(
+        rf"(?im)^METHOD{_PARAMETERS}: *CANCEL", text
+    ):
+        raise InvalidInputError("the event is cancelled: cancel() its schedule, or for one occurrence exclude that day")
+    lines = [line for line in event.split("\n") if _TIMING.match(line)]
     if not any(line.upper().startswith("RRULE") for line in lines):
         raise InvalidInputError("the event has no RRULE, so it does not repeat: for a single run use job.at(...)")
     return "\n".join(lines)

@@ -13,7 +13,7 @@ from echomq.identity.errors import InvalidInputError
 from echomq.identity.times import utc_datetime
 from echomq.protocol.limits import MAX_CALENDAR, within
 from echomq.scheduling.calendar_text import CalendarRule, calendar_rule, days_off, unfolded
-from echomq.scheduling.cron_syntax import parse_new_cron
+from echomq.scheduling.cron_syntax import NewLine, parse_new_cron
 from echomq.scheduling.next_run import SEPARATOR, CronSlots
 from echomq.scheduling.recurrence_rule import is_rule, recurrence_rule
 from echomq.scheduling.time_zones import zone
@@ -56,8 +56,12 @@ class TypedLines:
 
     def stored(self, tz: str, start_ms: int | None) -> str:
         """Validate the lines and return their stored form. An RRULE without DTSTART counts from `start_ms`."""
-        stored_lines = (_stored_rule(n, zone(tz), start_ms) if is_rule(n) else parse_new_cron(n) for n in self.lines)
-        return SEPARATOR.join(dict.fromkeys(stored_lines))
+        lines = (_stored_rule(n, zone(tz), start_ms) if is_rule(n) else parse_new_cron(n).stored for n in self.lines)
+        return SEPARATOR.join(dict.fromkeys(lines))
+
+    def ambiguous(self) -> list[NewLine]:
+        """Return the lines that schedulers read differently."""
+        return [line for typed in self.lines if not is_rule(typed) and (line := parse_new_cron(typed)).ambiguity]
 
     def days_off(self, stored: str, tz: str) -> list[date]:
         """Return the days that the rule's EXDATEs exclude. `stored` is the stored form of the schedule's cron lines."""

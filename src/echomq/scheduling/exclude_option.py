@@ -18,7 +18,7 @@ from echomq.identity.errors import InvalidInputError
 from echomq.protocol.limits import MAX_CALENDAR, within
 from echomq.scheduling.cron_argument import tidied
 from echomq.scheduling.cron_matching import six_fields
-from echomq.scheduling.cron_syntax import parse_new_cron
+from echomq.scheduling.cron_syntax import NewLine, parse_new_cron
 from echomq.scheduling.exclusions import CALENDAR_DAYS, STORED_DAYS, merged, parse_day
 from echomq.scheduling.next_run import SEPARATOR
 from echomq.scheduling.wall_clock import DAY, date_of, day_of
@@ -36,23 +36,25 @@ The type must match exactly. A subclass, such as a holiday calendar, may contain
 """
 
 
-def parse_exclude(given: object) -> tuple[str, tuple[Calendar, ...]]:
+def parse_exclude(given: object) -> tuple[str, tuple[Calendar, ...], list[NewLine]]:
     """Parse the `exclude=` option. Raises `InvalidInputError`.
 
-    Return the stored text for its days and cron lines, and its calendars, which are evaluated later.
+    Return the stored text for its days and cron lines, its calendars, which are evaluated later, and its ambiguous
+    lines.
     """
     spans: list[tuple[int, int]] = []
-    lines: set[str] = set()
+    lines: list[NewLine] = []
     calendars: list[Calendar] = []
     for item in _items(given):
         if span := _span(item):
             spans.append(span)
         elif isinstance(item, str):
-            lines.add(_line(item))
+            lines.append(_line(item))
         else:
             calendars.append(_calendar(item))
     days = [f"{date_of(first)}" + (f"..{date_of(last)}" if last > first else "") for first, last in merged(spans)]
-    return SEPARATOR.join([*days, *sorted(lines)]), tuple(calendars)
+    stored = SEPARATOR.join([*days, *sorted({line.stored for line in lines})])
+    return stored, tuple(calendars), [line for line in lines if line.ambiguity]
 
 
 def with_calendars(stored: str, calendars: Sequence[Calendar], at_ms: int) -> str:
@@ -134,13 +136,14 @@ def _day(item: object) -> int | None:
     return day_of(item) if isinstance(item, date) else None
 
 
-def _line(text: str) -> str:
+def _line(text: str) -> NewLine:
     """Return an exclusion's cron line with a seconds field. A five-field line excludes the whole minute."""
     line = tidied(within("exclude", text, MAX_CALENDAR))
     if "=" in line or line.lower().startswith("@every") or not (" " in line or line.startswith("@")):
         raise InvalidInputError(f"exclude must be {_FORMS}, not {text!r:.80}")
-    second, *fields = six_fields(parse_new_cron(line))
-    return " ".join([second if len(line.split()) == 6 else "*", *fields])
+    parsed = parse_new_cron(line)
+    second, *fields = six_fields(parsed.stored)
+    return NewLine(" ".join([second if len(line.split()) == 6 else "*", *fields]), parsed.ambiguity)
 
 
 def _calendar(item: object) -> Calendar:
