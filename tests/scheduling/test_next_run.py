@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
-from zoneinfo import ZoneInfo
 
 import pytest
 from cronsim import CronSim
@@ -81,9 +80,9 @@ def following(line: str, tz: str, after_ms: int, count: int) -> list[int]:
 
 @pytest.mark.parametrize(("tz", "line", "day", "expected"), TABLE)
 def test_cron_run_times_are_correct_across_dst_changes(tz: str, line: str, day: str, expected: list[str]) -> None:
-    midnight = datetime.fromisoformat(day).replace(tzinfo=ZoneInfo(tz))
+    midnight = datetime.fromisoformat(day).replace(tzinfo=zone(tz))
     slots = following(line, tz, ms(midnight) - 1, len(expected))
-    assert [utc_datetime(slot).astimezone(ZoneInfo(tz)).isoformat(timespec="minutes")[8:] for slot in slots] == expected
+    assert [utc_datetime(slot).astimezone(zone(tz)).isoformat(timespec="minutes")[8:] for slot in slots] == expected
 
 
 @pytest.mark.parametrize("minutes", [0, 20, 59])
@@ -109,7 +108,7 @@ def real_minutes(line: str, tz: str, first: datetime, minutes: int) -> list[date
     searched_from = match = None
     for n in range(1, minutes):
         at = first + timedelta(minutes=n)
-        local = at.astimezone(ZoneInfo(tz)).replace(tzinfo=None)
+        local = at.astimezone(zone(tz)).replace(tzinfo=None)
         if searched_from is None or match is None or not searched_from <= local <= match:
             searched_from, match = local, next(CronSim(line, local - timedelta(minutes=1)))
         if match == local:

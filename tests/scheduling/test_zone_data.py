@@ -1,20 +1,20 @@
-"""A zone in use gets one warning if the system's rules for it are older than those of the package `tzdata`."""
+"""Schedules and hours follow the newer of the system's zone data and `tzdata`. An outdated datetime gets a warning."""
 
 from __future__ import annotations
 
+import errno
+import pickle
 import sys
 import zoneinfo
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from importlib.resources import files
 
 import pytest
 
 from echomq import Cron, EchoMQ, Hours
 from echomq.app import times
-from echomq.scheduling import time_zones
-from echomq.scheduling.zone_data import outdated_warning, warn_once_if_outdated
-from support.apps import burst, live_worker
-from support.servers import wait_until
+from echomq.scheduling import hours_opening, time_zones, zone_data
+from support.apps import burst
 from support.subprocesses import python
 
 OUTDATED = "America/Phoenix"
@@ -22,9 +22,13 @@ OUTDATED = "America/Phoenix"
 
 def forget_zones():
     zoneinfo.ZoneInfo.clear_cache(only_keys=[OUTDATED])
-    time_zones._zone.cache_clear()
-    warn_once_if_outdated.cache_clear()
-    times._check_zone_data.cache_clear()
+    for cached in (time_zones._zone, zone_data.newer_zone, zone_data._warn_once, times._zone_data_check):
+        cached.cache_clear()
+    hours_opening._opening.cache_clear()
+
+
+def summer_offset(tz=OUTDATED):
+    return Cron("0 9 1 7 *", tz=tz).preview(1)[0].utcoffset() / timedelta(hours=1)
 
 
 @pytest.fixture(autouse=True)
@@ -42,29 +46,52 @@ def system(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("file", "text", "warns"),
+    ("file", "text", "offset"),
     [
-        ("tzdata.zi", "# version 2019a-rearguard\n", True),
-        ("+VERSION", "2019a\n", True),
-        ("tzdata.zi", "# version 2999a\n", False),
-        ("tzdata.zi", "", False),
-        ("zone.tab", "", False),
+        ("tzdata.zi", "# version 2019a-rearguard\n", -7),
+        ("+VERSION", "2019a\n", -7),
+        ("tzdata.zi", "# version 2999a\n", -6),
+        ("tzdata.zi", "", -6),
+        ("zone.tab", "", -6),
     ],
 )
-def test_other_rules_are_outdated_only_if_the_system_states_an_older_version(system, file, text, warns):
+def test_package_counts_only_if_the_system_states_an_older_version(system, file, text, offset):
     (system / "tzdata.zi").unlink()
     (system / file).write_text(text)
-    assert bool(outdated_warning(OUTDATED)) == warns
+    assert summer_offset() == summer_offset(zoneinfo.ZoneInfo(OUTDATED)) == offset
 
 
-@pytest.mark.parametrize("name", ["America/Denver", "Asia/Tokyo", "UTC", "", "No/Where", "../tzdata.zi"])
-def test_zone_with_the_same_rules_or_without_system_data_gets_no_warning(name):
-    assert outdated_warning(name) is None
-
-
-def test_package_without_a_version_gives_no_warning_and_no_error(monkeypatch):
+def test_system_counts_if_the_package_has_no_version(monkeypatch):
     monkeypatch.delattr("tzdata.IANA_VERSION")
-    assert outdated_warning(OUTDATED) is None
+    assert summer_offset() == -6
+
+
+def test_package_that_cannot_be_read_just_now_is_read_again(monkeypatch):
+    def no_files(_):
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    with monkeypatch.context() as patch:
+        patch.setattr("importlib.resources.files", no_files)
+        with pytest.raises(time_zones.UnreadableZoneError):
+            summer_offset()
+        times.unix_ms("at", datetime(2090, 7, 1, tzinfo=zoneinfo.ZoneInfo(OUTDATED)))
+    assert summer_offset() == -7
+
+
+def test_hours_open_by_the_newer_data_and_keep_the_programs_zone_where_it_is_right():
+    own = zoneinfo.ZoneInfo(OUTDATED)
+    winter, summer = (Hours("09:00-10:00", tz=own).next_open(datetime(2090, month, 1, tzinfo=UTC)) for month in (1, 7))
+    assert [f"{at:%H:%M%z}" for at in (winter, summer)] == ["09:00-0700"] * 2
+    assert winter.tzinfo is own
+    assert pickle.loads(pickle.dumps(summer)) == summer
+
+
+@pytest.mark.parametrize("line", ["0 9 * * *", "FREQ=DAILY"])
+def test_start_and_end_in_the_schedules_zone_keep_their_local_time(line, caplog):
+    start, end = (datetime(2090, 7, day, 9, tzinfo=zoneinfo.ZoneInfo(OUTDATED)) for day in (1, 2))
+    runs = Cron(line, tz=OUTDATED, start=start, end=end).preview()
+    assert [f"{at:%d %H:%M%z}" for at in runs] == ["01 09:00-0700", "02 09:00-0700"]
+    assert caplog.messages == []
 
 
 @pytest.fixture
@@ -77,29 +104,12 @@ def warnings_in(caplog):
     return [message for message in caplog.messages if OUTDATED in message and "PYTHONTZPATH" in message]
 
 
-def test_starting_worker_warns_once_of_the_zone_of_its_schedules(mq, caplog):
-    report = mq.job(name="report", schedule=Cron("0 9 29 2 *"))(lambda: None)
-    report.cron("0 8 29 2 *", name="early").register()
-    assert warnings_in(caplog) == []
-    with live_worker(mq):
-        wait_until(lambda: warnings_in(caplog))
-    assert len(warnings_in(caplog)) == 1
-
-
-@pytest.mark.slow
-def test_running_worker_warns_when_a_new_schedule_fires(mq, caplog):
-    report = mq.job(name="report")(lambda: None)
-    with live_worker(mq):
-        report.enqueue().get(timeout=50)
-        report.cron("* * * * * *", name="often").register()
-        wait_until(lambda: warnings_in(caplog))
-
-
-def test_worker_warns_once_of_the_zone_of_hours(mq, caplog):
-    call = mq.job(name="call", during=Hours("00:00-24:00", tz=OUTDATED))(lambda: None)
-    mq.enqueue_many([call.s(), call.s()])
+def test_worker_follows_the_newer_data_without_a_warning(mq, caplog):
+    report = mq.job(name="report", schedule=Cron("0 9 1 7 *"), during=Hours("00:00-24:00", tz=OUTDATED))(lambda: None)
+    report.enqueue()
     burst(mq)
-    assert len(warnings_in(caplog)) == 1
+    assert mq.schedule("report").info().next_run.astimezone(UTC).hour == 16
+    assert warnings_in(caplog) == []
 
 
 @pytest.mark.parametrize(
@@ -116,6 +126,7 @@ def test_datetime_in_an_outdated_zone_gets_one_warning(mq, caplog, use):
     remind = mq.job(name="remind")(lambda: None)
     for zone in (UTC, zoneinfo.ZoneInfo("America/Denver")):
         use(remind, datetime(2090, 7, 1, tzinfo=zone))
+    use(remind, datetime(2090, 1, 1, tzinfo=zoneinfo.ZoneInfo(OUTDATED)))  # both agree on the winter
     assert caplog.messages == []
     for day in (1, 2):
         use(remind, datetime(2090, 7, day, tzinfo=zoneinfo.ZoneInfo(OUTDATED)))
@@ -129,14 +140,7 @@ def test_datetime_with_a_zone_can_be_sent_when_nothing_can_be_imported_as_at_exi
 
 
 @pytest.mark.slow
-def test_cron_command_warns_until_the_remedy_is_applied(system):
-    def cron(path):
-        return python("-m", "echomq", "cron", "0 9 1 7 *", "--tz", OUTDATED, "--json", PYTHONTZPATH=path)
-
-    outdated, mended = cron(str(system)), cron("")
-    assert (outdated.returncode, outdated.stderr.count("PYTHONTZPATH"), "09:00:00-06:00" in outdated.stdout) == (
-        0,
-        1,
-        True,
-    )
-    assert (mended.stderr, "09:00:00-07:00" in mended.stdout) == ("", True)
+def test_cron_command_follows_the_newer_data_without_a_warning(system):
+    words = ("cron", "0 9 1 7 *", "--tz", OUTDATED, "--start", "2090-07-01 9:00", "--json")
+    done = python("-m", "echomq", *words, PYTHONTZPATH=str(system))
+    assert (done.stderr, "2090-07-01T09:00:00-07:00" in done.stdout) == ("", True)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import errno
 import re
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 from itertools import takewhile
 from operator import eq
@@ -12,10 +11,9 @@ from typing import Final
 
 from echomq.identity.errors import InvalidInputError
 from echomq.scheduling.wall_clock import next_clock_change, offset_at
+from echomq.scheduling.zone_data import PASSING_ERRORS, newer_zone
 
 _NO_ZONES: Final = frozenset({"localtime", "posixrules", "Factory"})
-_PASSING_ERRORS: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EIO})
-"""The errors that say nothing about a zone's name, unlike those for a folder or a name that is too long."""
 _COMPARED_YEARS: Final = (2025, 2065)
 _OFFSET: Final = re.compile(r"(?:UTC|GMT)? *([+-]) *([0-9]{1,2})(?::?([0-5][0-9]))?")
 _ABBREVIATIONS: Final = {
@@ -50,13 +48,19 @@ class UnreadableZoneError(InvalidInputError):
 
 
 def zone(name: str) -> tzinfo:
-    """Look up an IANA time zone. An unknown name raises `InvalidInputError` with suggestions."""
+    """Look up an IANA time zone in the newest data. An unknown name raises `InvalidInputError` with suggestions."""
     try:
         if (found := _zone(name)) is None:
             raise InvalidInputError(_unknown_zone_message(name))
+        return found if found is UTC else newer_zone(name) or found
     except OSError as error:
         raise UnreadableZoneError(f"could not read the time zone {name!r:.80}: {error.strerror}") from error
-    return found
+
+
+def local_time(at: datetime, name: str) -> datetime:
+    """Convert a datetime for the program: to its own `ZoneInfo`, or to a fixed offset where that is outdated."""
+    local, own = at.astimezone(zone(name)), at.astimezone(_zone(name))
+    return own if own.utcoffset() == local.utcoffset() else at.astimezone(timezone(local.utcoffset() or timedelta()))
 
 
 def is_zone(name: str) -> bool:
@@ -83,7 +87,8 @@ def zone_name(tz: object) -> str:
             "tz must be the IANA name of a zone, such as 'Europe/Berlin', or a ZoneInfo, "
             f"not {type(tz).__name__}: {tz!r:.80}"
         )
-    zone(name)
+    if not is_zone(name):  # unlike `zone`, this doesn't load `tzdata` into a program without schedules
+        zone(name)
     return name
 
 
@@ -98,13 +103,8 @@ def windows_zone(name: str) -> str | None:
 
 @lru_cache(maxsize=1_024)
 def offsets_of(tz: tzinfo) -> tuple[tuple[int, int], ...]:
-    """Return a zone's UTC offsets during `_COMPARED_YEARS`."""
+    """Return a zone's UTC offsets during `_COMPARED_YEARS`, as (instant when the offset starts, offset) pairs."""
     first, last = (int(datetime(year, 1, 1, tzinfo=UTC).timestamp()) for year in _COMPARED_YEARS)
-    return offsets_between(tz, first, last)
-
-
-def offsets_between(tz: tzinfo, first: int, last: int) -> tuple[tuple[int, int], ...]:
-    """Return a zone's UTC offsets between two Unix times, as (instant when the offset starts, offset) pairs."""
     changes = [first]
     while (at := next_clock_change(tz, changes[-1], last)) is not None:
         changes.append(at)
@@ -113,7 +113,7 @@ def offsets_between(tz: tzinfo, first: int, last: int) -> tuple[tuple[int, int],
 
 @lru_cache(maxsize=1_024)
 def _zone(name: str) -> tzinfo | None:
-    """Return the zone, or None if it doesn't exist. A passing trouble raises `OSError`, so that it isn't cached."""
+    """Return Python's zone, or None if there is none. A passing trouble raises `OSError`, so that it isn't cached."""
     if name == "UTC":
         return UTC
     from zoneinfo import ZoneInfo
@@ -124,7 +124,7 @@ def _zone(name: str) -> tzinfo | None:
     try:
         return ZoneInfo(name)
     except (KeyError, ValueError, OSError, TypeError, RecursionError) as error:  # zoneinfo imports folders as packages
-        if isinstance(error, OSError) and error.errno in _PASSING_ERRORS:
+        if isinstance(error, OSError) and error.errno in PASSING_ERRORS:
             raise
         return None
 
@@ -140,7 +140,7 @@ def _city_clocks() -> list[tuple[str, datetime]]:
     """Return (zone name, datetime) pairs for every city zone, one in January and one in July of this year."""
     year = datetime.now(UTC).year
     cities = [name for name in _known_zones() if "/" in name and not name.startswith("Etc/")]
-    return [(name, datetime(year, month, 15, tzinfo=zone(name))) for name in cities for month in (1, 7)]
+    return [(name, datetime(year, month, 15, tzinfo=_zone(name))) for name in cities for month in (1, 7)]
 
 
 def _offset_message(given: object, offset: timedelta) -> str:
