@@ -22,8 +22,8 @@ TASKS = {
     "default": {
         "BACKEND": "echomq.django.Backend",
         "QUEUES": ["default", "mail"],
-        # In production: {"tz": TIME_ZONE, "url": "valkey://..."}
-        "OPTIONS": {"tz": TIME_ZONE} | ({} if os.environ.get("ECHOMQ_URL") else {"home": DATA / ".echomq"}),
+        # In production: {"url": "valkey://..."}
+        "OPTIONS": {} if os.environ.get("ECHOMQ_URL") else {"home": DATA / ".echomq"},
     }
 }
 

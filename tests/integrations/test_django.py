@@ -579,3 +579,46 @@ def test_outbox_on_another_host_refuses_a_server_that_nobody_asked_for(engine: s
     program += "outbox.add(db.connection, mq.remote('job').s())"
     done = in_project("-c", program, MORE_SETTINGS=settings, DATABASE=json.dumps(database))
     assert ("is on 127.0.0.2" if is_refused else "no such table") in done.stderr
+
+
+NINE_OCLOCK = """
+import logging
+from echomq.django import mq
+logging.basicConfig()
+schedule = mq.job(name="digest")(lambda: None).cron("0 9 1 1 *", name="digest")
+print(schedule.register().next_run.hour)
+schedule.cancel()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("more", "hour", "warning"),
+    [
+        ("", 0, ""),
+        ("USE_TZ = False", 0, ""),
+        ("TASKS['default']['OPTIONS']['tz'] = None", 0, ""),
+        ("TASKS['default']['OPTIONS']['tz'] = 'UTC'", 9, ""),
+        ("TIME_ZONE = 'America/Chicago'", 15, ""),
+        ("del TIME_ZONE", 9, ""),
+        ("TIME_ZONE = None", 9, "this machine's local time"),
+    ],
+)
+def test_app_uses_the_time_zone_that_the_project_has_set(more: str, hour: int, warning: str) -> None:
+    done = in_project("-c", NINE_OCLOCK, MORE_SETTINGS=more, TZ="JST-9")
+    assert done.stdout.split() == [str(hour)], done.stderr
+    assert warning in done.stderr if warning else "time zone" not in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("given", "hour"),
+    [
+        ("TIME_ZONE='Asia/Tokyo'", 0),
+        ("TIME_ZONE='JST-9'", 9),
+        ("default_settings=SimpleNamespace(**vars(global_settings) | {'TIME_ZONE': 'Asia/Tokyo'})", 0),
+    ],
+)
+def test_configured_time_zone_is_used_if_it_is_an_iana_name(server: Server, given: str, hour: int) -> None:
+    imports = "from types import SimpleNamespace; from django.conf import global_settings, settings"
+    done = python("-c", f"{imports}; settings.configure({given}){NINE_OCLOCK}", ECHOMQ_URL=server.url)
+    assert done.stdout.split() == [str(hour)], done.stderr

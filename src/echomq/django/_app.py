@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from django.conf import settings
+from django.conf import global_settings, settings
 from django.utils.module_loading import import_string
 
 from echomq.app.echomq import EchoMQ
@@ -14,6 +14,7 @@ from echomq.app.testing.methods import TIMEOUT
 from echomq.app.times import Seconds
 from echomq.django._settings import BACKEND, misconfigured, options_of, own_entry
 from echomq.identity.errors import EchoMQError
+from echomq.scheduling.time_zones import is_zone
 
 if TYPE_CHECKING:
     from echomq.app.testing.drain import Drained
@@ -32,10 +33,20 @@ def _create() -> EchoMQ:
             raise misconfigured(ALIAS, f"the queues must be a list of names, not a string; write [{given!r:.200}]")
         queues += given
     options: dict[str, Any] = {"keep_info": True, **OPTIONS.app, "queues": queues}
+    if options.get("tz") is None:
+        options["tz"] = _project_zone()
     try:
         return EchoMQ(**options)
     except EchoMQError as error:
         raise misconfigured(ALIAS, error) from None
+
+
+def _project_zone() -> str | None:
+    """Return the `TIME_ZONE` that the project has set, or None if it is no IANA name, as for the machine's zone."""
+    name = settings.TIME_ZONE
+    if name == global_settings.TIME_ZONE and not settings.is_overridden("TIME_ZONE"):
+        return "UTC"  # Django's default is Chicago, which the project has not chosen
+    return name if name and is_zone(name) else None
 
 
 mq: Final = _create()

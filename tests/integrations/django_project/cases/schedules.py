@@ -1,4 +1,4 @@
-"""Schedules in a Django project: backfills that use the database, and the warning about `TIME_ZONE`."""
+"""Schedules in a Django project: backfills that use the database, and `TIME_ZONE`."""
 
 import os
 from datetime import UTC, datetime
@@ -35,7 +35,7 @@ class TimeZone(SimpleTestCase):
             schedule.cancel()
         return next_run.hour
 
-    def test_cron_line_without_a_zone_stays_in_utc_with_one_warning(self):
+    def test_app_of_ones_own_stays_in_utc_with_one_warning(self):
         with self.assertLogs("echomq") as logs:
             assert self.register() == 2
         assert sum("TIME_ZONE 'Asia/Tokyo'" in line for line in logs.output) == 1
