@@ -48,7 +48,10 @@ def test_corrupt_schedule_definition_is_described_as_unreadable(line: str, exclu
     ("schedule", "text"),
     [
         (Cron("0 9 * * mon-fri", tz="Asia/Tokyo"), "At 09:00 on Monday through Friday (Asia/Tokyo)"),
-        (Cron("0 9 11,21,22,31 * *"), "At 09:00 on the 11th, the 21st, the 22nd, and the 31st day of month (UTC)"),
+        (
+            Cron("0 9 11,21,22,31 1 *"),
+            "At 09:00 on the 11th, the 21st, the 22nd, and the 31st day of month in January (UTC)",
+        ),
         (Cron("0 9 15W * *"), "At 09:00 on the weekday nearest to the 15th day of every month (UTC)"),
         (Cron("FREQ=MONTHLY;BYDAY=-1FR;BYHOUR=9"), "Every month on the last Friday at 09:00 (UTC)"),
         (Every(minutes=90, after_end=True), "90 minutes after the last run has ended"),

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from calendar import monthrange
+from collections.abc import Collection, Iterable
 from datetime import UTC, datetime
 from typing import Final
 
 from cronsim import CronSim
 
 from echomq.identity.text import counted
-from echomq.scheduling.cron_matching import DAY_OF_MONTH, QUARTZ_DAY, field_values, six_fields
+from echomq.scheduling.cron_matching import DAY_OF_MONTH, MONTH, QUARTZ_DAY, field_values, six_fields
 from echomq.scheduling.cron_syntax import MONTHS, WEEKDAYS, parse_cron
 from echomq.scheduling.exclusions import STORED_DAYS
 from echomq.scheduling.next_run import SEPARATOR
@@ -19,6 +20,7 @@ from echomq.scheduling.wall_clock import datetime_of
 
 _UNITS: Final = {"day": 86_400_000, "hour": 3_600_000, "minute": 60_000, "second": 1_000, "millisecond": 1}
 _MAX_LISTED: Final = 6
+_IF_MONTH_HAS_ONE: Final = ", if the month has one"
 _OPEN_STEP: Final = re.compile(r"[*\d]+/(\d+)")
 
 
@@ -64,6 +66,7 @@ def _cron_words(line: str) -> str:
     fields = six_fields(parse_cron(line))
     for index, size in enumerate((60, 60, 24)):
         fields[index] = _without_uneven_step(index, fields[index], size)
+    lengths = [int(day) + bool(last) for last, day in re.findall(r"(?:^|,)(L-)?([0-9]+)", fields[DAY_OF_MONTH])]
     days = "the last day"
     if QUARTZ_DAY.search(fields[DAY_OF_MONTH]):
         values = sorted(field_values(DAY_OF_MONTH, fields[DAY_OF_MONTH]), key=lambda value: str(value).zfill(5))
@@ -73,7 +76,14 @@ def _cron_words(line: str) -> str:
     except ValueError, LookupError, AssertionError:  # cronsim runs some lines that it cannot explain
         return f"at {line}"
     words = re.sub(r"\b([0-9]+)th\b", lambda match: _nth(int(match[1])), words)  # cronsim writes "31th"
+    if "day of" in words and _is_too_short(field_values(MONTH, fields[MONTH]), max(lengths, default=0)):
+        words += " that has one" if words.endswith("every month") and " and the " not in words else _IF_MONTH_HAS_ONE
     return words[0].lower() + words[1:].replace("second second", "other second")
+
+
+def _is_too_short(months: Collection[object], length: int) -> bool:
+    """Whether any of the months can have fewer than `length` days."""
+    return any(monthrange(2001, month)[1] < length for month in range(1, 13) if month in months)
 
 
 def _without_uneven_step(index: int, field: str, size: int) -> str:
@@ -96,7 +106,13 @@ def _day_words(value: object) -> str:
 
 def _rule_words(rule: RecurrenceRule) -> str:
     unit = "day" if rule.frequency == "DAILY" else rule.frequency.lower().removesuffix("ly")
-    words = " ".join([_every(rule.interval, unit), *_rule_day_words(rule.days), *_rule_time_words(rule.times)])
+    words = " ".join([_every(rule.interval, unit), *_rule_day_words(rule.days)])
+    # A month needs 35 days to have a fifth of every weekday. BYSETPOS chooses among the days that a month has.
+    lengths = [*map(abs, rule.days.month_days)] or [7 * abs(nth) for _, nth in rule.days.weekdays if rule.days.months]
+    length = (min if rule.positions else max)(lengths, default=0)
+    if unit in ("month", "year") and _is_too_short(rule.days.months, length):
+        words += f"{_IF_MONTH_HAS_ONE},"
+    words = " ".join([words, *_rule_time_words(rule.times)])
     if rule.positions:
         words += f", only the {_listed(map(_nth, rule.positions))} of these in each {unit}"
     if rule.start:
