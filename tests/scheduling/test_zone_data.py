@@ -66,6 +66,17 @@ def test_system_counts_if_the_package_has_no_version(monkeypatch):
     assert summer_offset() == -6
 
 
+def test_system_counts_for_a_zone_that_the_package_lacks(system):
+    (system / OUTDATED).copy(system / "America/Newtown")
+    assert summer_offset("America/Newtown") == -6
+
+
+def test_start_without_a_named_zone_keeps_its_instant():
+    start = datetime(2090, 7, 1, 9, tzinfo=UTC)
+    schedule = Cron("FREQ=DAILY", start=start)
+    assert (schedule.preview(1), schedule.timing.definition.tz) == ([start], "UTC")
+
+
 def test_package_that_cannot_be_read_just_now_is_read_again(monkeypatch):
     def no_files(_):
         raise OSError(errno.EMFILE, "Too many open files")
