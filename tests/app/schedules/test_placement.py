@@ -101,6 +101,15 @@ def test_job_that_was_also_renamed_is_recognised_by_its_alias(deploy):
     assert [(info.queue, info.job) for info in moved.mq.schedules()] == [("new", "summary")]
 
 
+def test_stored_line_that_a_new_schedule_may_not_have_moves_too(deploy, server):
+    deploy("old").cron("0 9 1 * *", name="monthly").register()
+    with server.client() as raw:
+        raw.execute("HSET", keys("old").cron_record("monthly"), "line", "0 9 1 * MON")
+    moved = deploy("new")
+    assert moved.cron("0 9 1 * mon", name="monthly").register().verdict == "updated"
+    assert queues_of(moved) == ["new"]
+
+
 def test_finished_schedule_stays_finished(deploy):
     (old := hourly(deploy("old"), max_runs=1)).register()
     burst(old.mq)

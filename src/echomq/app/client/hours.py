@@ -67,10 +67,10 @@ class Hours:
         """Return `at` (default: now) if it is within the hours, or else their next opening time, in their time zone."""
         from echomq.scheduling.hours_opening import opening_ms
         from echomq.scheduling.hours_text import parts_of
-        from echomq.scheduling.time_zones import zone
+        from echomq.scheduling.time_zones import local_time
 
         at_ms = wall_clock_ms() if at is None else instant_ms("at", at)
-        return utc_datetime(opening_ms(self._stored, at_ms)).astimezone(zone(parts_of(self._stored)[2]))
+        return local_time(utc_datetime(opening_ms(self._stored, at_ms)), parts_of(self._stored)[2])
 
 
 def stored_text(keyword: str, value: Hours) -> str:

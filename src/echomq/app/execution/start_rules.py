@@ -36,9 +36,8 @@ from echomq.runtime.consumer.lane_order import is_ordered
 from echomq.runtime.consumer.stale_claims import not_begun
 from echomq.runtime.outcomes import RELEASED, Bury, Later, Mismatched, Outcome, OutsideHours
 from echomq.scheduling.hours_opening import opening_ms
-from echomq.scheduling.hours_text import hours_words, parts_of
+from echomq.scheduling.hours_text import hours_words
 from echomq.scheduling.time_zones import UnreadableZoneError
-from echomq.scheduling.zone_data import warn_once_if_outdated
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -121,7 +120,6 @@ class StartRules:
             return Later(PUT_OFF_MS, yield_time=True)
         except InvalidInputError as error:
             return self.decline(run.queue, run.claimed, run.job.name, f"this worker cannot read its hours: {error}")
-        warn_once_if_outdated(parts_of(hours)[2])
         if opens_ms == now_ms:
             return None
         return OutsideHours(opens_ms - now_ms, hours=cut(hours_words(hours)), at_ms=opens_ms - ahead_ms)

@@ -20,7 +20,6 @@ from echomq.protocol.schedule_store import ScheduleClock, ScheduleStore
 from echomq.protocol.verbs import cron
 from echomq.runtime.periodic_loop import log
 from echomq.scheduling.outdated_slots import CLOCK_SLACK_MS, corrected, state_fields, utc_offset_ms
-from echomq.scheduling.zone_data import warn_once_if_outdated
 from echomq.wire import AsyncConnector
 
 _LEAP_MS: Final = 10_000
@@ -78,7 +77,6 @@ class ScheduleReview:
         self.has_seen_many |= found.cursor is not None
         names = list(found.doubtful)
         for name, tz, slot_ms, offset_ms in found.zoned:
-            warn_once_if_outdated(tz)
             with suppress(InvalidInputError):  # the error is reported when the schedule is due
                 if utc_offset_ms(tz, slot_ms) != offset_ms:
                     names.append(name)
