@@ -138,6 +138,13 @@ BREAKS = [
         {"plans_wait", "plans_after_end"},
     ),
     Break(
+        "a reprocessed run counts as its schedule's previous run",
+        ("reprocess",),
+        r"if schedule and id ~= schedule\.last_id then",
+        "if false then",
+        {"cron_reprocess"},
+    ),
+    Break(
         "a put takes the name out of the other registry",
         ("cron_put",),
         r"delete_schedule\(other, name\)",

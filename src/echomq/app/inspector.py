@@ -359,6 +359,9 @@ class JobSearch:
         It skips cancelled and expired jobs, and the other jobs of their flows, and logs how many. To run them, at once
         even if they were delayed, search with an `error` that matches the cancellation or expiry: `"cancelled"`,
         `"expired"` or the reason that was given. Matching only an earlier failure of such a job is not enough.
+
+        If a schedule has `overlap` or `after_end`, only its oldest dead run is retried, and none while it has an
+        unfinished run. The log says how many stay dead. Call `retry()` again when that run has ended.
         """
         self._mq.warn_on_a_loop("retry")
         return self._mq.run(self._apply("retry"))
@@ -441,8 +444,10 @@ class JobSearch:
             targets = yield from actions.retriable(targets, self._mq.scope())
         if note := targets.skipped_note("waits_for=", 'state="dead" with error="cancelled" or error="expired"'):
             _log.warning("%s", note)
-        functions = functions_of(self._mq)
-        outcome = yield from actions.apply(action, targets.jobs, self._mq.scope(), reason, functions=functions)
+        functions, scope = functions_of(self._mq), self._mq.scope()
+        outcome = yield from actions.apply(action, targets.jobs, scope, reason, functions=functions, by_search=True)
+        if outcome.overlapping:
+            _log.warning("%s", actions.overlap_note(outcome.overlapping))
         if missed := (yield from actions.missed_note(self._query, action, targets.jobs)):
             _log.warning("%s", missed)
         return outcome.done

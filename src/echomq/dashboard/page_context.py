@@ -106,7 +106,7 @@ class Visit:
 
     def params(self) -> dict[str, str]:
         """Return the query parameters, except `did` and `n`, which report the last action."""
-        return {name: self.param(name) for name in self.request.query if name not in ("did", "n")}
+        return {name: self.param(name) for name in self.request.query if name not in ("did", "n", "left")}
 
     def here(self, **changes: object) -> str:
         """Return this page's URL with some query parameters changed."""

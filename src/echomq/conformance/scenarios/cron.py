@@ -241,6 +241,23 @@ def _plans_cancel(scene: ScenarioQueue) -> None:
     scene.expect("the number of new runs", fired.admitted, 1)
 
 
+@scenario(
+    "cron_reprocess",
+    "If overlap is forbidden, a dead run is reprocessed only while its schedule is idle, and counts as its last run.",
+)
+def _reprocess(scene: ScenarioQueue) -> None:
+    slot, older = _put_plan(scene, replace(_HOURLY, overlap="cancel"))
+    (newer,) = _fire(scene, slot, next_ms=slot + 1).ids
+    scene.expect_refused(
+        admin.reprocess_job(scene.queue, older), f"EMQSTATE {newer} is an unfinished run of its schedule"
+    )
+    scene.claim()
+    scene.run(jobs.complete(scene.queue, newer, 1))
+    scene.run(admin.reprocess_job(scene.queue, older))
+    newest = _fire(scene, slot + 1).ids
+    scene.expect("the pending set after the next run", tuple(scene.members(scene.keys.pending)), newest)
+
+
 @scenario("plans_after_end", "With after_end, finishing a job atomically makes its schedule due one period later.")
 def _plans_after_end(scene: ScenarioQueue) -> None:
     _, last = _put_plan(scene, ScheduleDefinition(b"tick", every_ms=FAR_MS, after_end=True))

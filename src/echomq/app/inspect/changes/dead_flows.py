@@ -2,6 +2,8 @@
 
 Retrying a job also retries the children whose failure killed it, and the parents that die with it, except cancelled
 parents. The same rule applies recursively to each of those jobs.
+
+If a schedule forbids overlap, only one run can be retried at a time. The others and their flows stay dead.
 """
 
 from __future__ import annotations
@@ -34,6 +36,8 @@ class Revival:
 
     Each maps to the job of its flow whose retry the server refuses for that reason.
     """
+    overlapping: dict[Place, Place]
+    """The requested jobs that must wait for another run of a schedule. Each maps to the run that it belongs to."""
 
 
 def revival(chosen: Collection[Place], scope: Scope, wanted: Collection[str] = ()) -> Plan[Revival]:
@@ -47,17 +51,17 @@ def revival(chosen: Collection[Place], scope: Scope, wanted: Collection[str] = (
     dead = [place for place in chosen if place in jobs and jobs[place].dead]
     yield from flows.explore(dead)
     hopeless = flows.hopeless() | flows.replaced()
-    reached = {place for place in dead if place not in hopeless}
-    frontier = set(reached)
-    while frontier := {near for place in frontier for near in flows.near(place) if near not in hopeless} - reached:
-        reached |= frontier
+    waiting = flows.overlapping(flows.reach(dead, hopeless), wanted)
+    left = hopeless | waiting
+    reached = flows.reach(dead, left)
     along = {place for place in reached - asked if jobs[place].dead}
-    order = flows.in_order([*(place for place in chosen if place not in hopeless), *sorted(reached - asked)])
+    order = flows.in_order([*(place for place in chosen if place not in left), *sorted(reached - asked)])
     levels = [[place for place in level if place in asked or place in along] for level in order]
     cancelled = {place for place in reached if jobs[place].cancelled}
     withdrawn = {place for place in flows.withdrawn(reached, wanted) if jobs[place].dead}
     refused = {place: hopeless[place] for place in dead if place in hopeless}
-    return Revival(levels, along, cancelled, withdrawn, set(dead) - withdrawn - refused.keys(), refused)
+    overlapping = {place: waiting[place] for place in dead if place in waiting and place not in hopeless}
+    return Revival(levels, along, cancelled, withdrawn, set(dead) - withdrawn - left.keys(), refused, overlapping)
 
 
 class _Flows:
@@ -84,6 +88,13 @@ class _Flows:
             parent for parent in self.jobs[place].parents if parent in self.jobs and not self.jobs[parent].cancelled
         ]
         return above + self._children.get(place, [])
+
+    def reach(self, start: Iterable[Place], left: Collection[Place]) -> set[Place]:
+        """Return the `start` jobs and all that must be retried along with them, without those that are `left` dead."""
+        reached = frontier = {place for place in start if place not in left}
+        while frontier := {near for place in frontier for near in self.near(place) if near not in left} - reached:
+            reached |= frontier
+        return reached
 
     def explore(self, start: Collection[Place]) -> Plan[None]:
         """Read all jobs that must be retried along with the `start` jobs, one generation at a time."""
@@ -155,7 +166,22 @@ class _Flows:
 
     def replaced(self) -> dict[Place, Place]:
         """Map each job whose own id another job has taken, and its descendants, to that job."""
-        found = {place: place for place, job in self.jobs.items() if job.replaced}
+        return self._with_descendants(place for place, job in self.jobs.items() if job.replaced)
+
+    def overlapping(self, places: set[Place], wanted: Collection[str]) -> dict[Place, Place]:
+        """Map each run among `places` that must wait for another run of its schedule, and its descendants, to that run.
+
+        The oldest run of an idle schedule goes first. Withdrawn runs go last, because the caller may leave them out.
+        """
+        runs, withdrawn = {place for place in places if self.jobs[place].schedule}, self.withdrawn(places, wanted)
+        first: dict[tuple[str, str | None], Place] = {}
+        for run in sorted(runs, key=lambda run: (run in withdrawn, run)):
+            if not self.jobs[run].schedule_is_busy:
+                first.setdefault((run[0], self.jobs[run].schedule), run)
+        return self._with_descendants(runs.difference(first.values()))
+
+    def _with_descendants(self, tops: Iterable[Place]) -> dict[Place, Place]:
+        found = {place: place for place in tops}
         while below := {
             place: found[parent]
             for place, job in self.jobs.items()

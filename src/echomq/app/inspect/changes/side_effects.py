@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from itertools import compress
 from typing import NamedTuple
 
-from echomq.app.inspect.changes.actions import Action, FoundJob, in_batches
+from echomq.app.inspect.changes.actions import Action, FoundJob, in_batches, overlap_note
 from echomq.app.inspect.changes.dead_flows import revival
 from echomq.app.inspect.changes.send_again import can_send_again
 from echomq.app.inspect.queue_names import Scope
@@ -52,4 +52,6 @@ def _of_retry(chosen: Sequence[FoundJob], scope: Scope) -> Plan[SideEffects]:
         sentences.append(f"This includes {counted(count, 'job')} of cancelled or expired work, which would run now.")
     if count := len(found.refused):
         sentences.append(f"{counted(count, 'job')} cannot run again, because a child job was deleted.")
+    if count := len(found.overlapping):
+        sentences.append(overlap_note(count))
     return SideEffects(sentences, failed=len(found.failed) if found.withdrawn else None)

@@ -25,6 +25,7 @@ local fields = ARGV[2] == 'repeat' and {} or stamped_fields(record, '')
 local runs = (fields.overlap or fields.after_end) and unfinished_runs(fields, fields.last_id) or {}
 local holder = admit_job(id, ARGV[5], occurrence_options(fields))
 if holder ~= 1 then return { 'held', holder } end
+if fields.overlap or fields.after_end then redis.call('HSET', row_of(id), 'run_of', ARGV[1]) end
 local earlier = earlier_ids(unpack(redis.call('HMGET', record, 'last_id', 'earlier_ids')))
 redis.call('HSET', record, 'last_id', id, 'earlier_ids', earlier, 'last_run_ms', string.format('%.0f', now))
 redis.call('HDEL', record, 'last_late_ms', 'other_ids')

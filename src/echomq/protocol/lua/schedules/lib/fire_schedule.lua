@@ -25,31 +25,6 @@ local now_text = string.format('%.0f', now)
 -- How many enqueued jobs no worker has been woken for. The calling script wakes the workers once, at its end.
 local owed_wakes = 0
 
--- Make a schedule wait until a job ends. The job gets a `dedup` field, empty if necessary, because every code path that
--- ends a job with that field calls free_dedup_key, which also releases the schedule. That way, ending any other job
--- needs no extra check. A run that a moved schedule has left in its old queue, `left_id`, cannot be marked.
--- The release, in release_schedule.lua, deletes the record's `waits_for` and stores the time in its `ended_ms`.
--- Other clients do not release the schedule when they end the job. So the schedule is also made due in 5 to 60 seconds
--- to check on the job, and that interval grows with `age`, the time since the last run.
-local function wait_for(id, name, record, age)
-  local record_key = base .. 'plans:' .. name
-  if id ~= record.left_id then
-    redis.call('HSET', row_of(id), 'awaited_by', name)
-    redis.call('HSETNX', row_of(id), 'dedup', '')
-  end
-  redis.call('HSET', record_key, 'waits_for', id)
-  -- With `after_end`, the next slot is unknown until the job has ended.
-  if record.after_end then redis.call('HDEL', record_key, 'slot_ms', 'slot_offset') end
-  redis.call('ZADD', base .. 'plans', now + math.min(math.max(5000, age), 60000), name)
-end
-
--- Return the id of an earlier occurrence of the schedule that is still unfinished, if any. If the schedule has moved
--- here from another queue, its last occurrence may still be in that queue, which this script cannot read. That
--- occurrence counts as unfinished until `left_until_ms`, a deadline that workers keep extending until it ends.
-local function unfinished_previous_run(record, last_id)
-  return unfinished_runs(record, last_id)[1] or ((tonumber(record.left_until_ms) or 0) > now and record.left_id)
-end
-
 -- Whether to skip an occurrence because the last one is still pending in a paused lane. Nothing is skipped if the
 -- schedule catches up on all missed slots, or if an ordered lane is only waiting for a job. `group` is the lane's id.
 local function is_held_in_lane(record, last_id)
@@ -173,6 +148,7 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
       local outcome, other_id = admit_occurrence(id, payload, record, last_id)
       if outcome == 'enqueued' then
         ids[#ids + 1] = id
+        if record.overlap or record.after_end then redis.call('HSET', row_of(id), 'run_of', name) end
         ids_before_last = earlier_ids(last_id, ids_before_last)
         newest, last_id, last_slot, runs = i, id, slot, runs + 1
       else
