@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from echomq import EchoMQ
-from echomq.app.inspect.workers import workers
+from echomq.app.inspect.workers import unknown_scheduled, workers
 from echomq.protocol.verbs.declined import last_runnable
 from support.servers import wait_until
 from support.subprocesses import Process, python
@@ -40,6 +40,22 @@ from shop.emails import welcome
 for shop in ["large"] * 8 + ["small"]:
     print(welcome.enqueue(shop, language="de").id)
 """
+
+
+@pytest.mark.slow
+def test_worker_imports_a_scheduled_task_and_reports_only_the_one_that_it_cannot_find(
+    tmp_path, server, queue, monkeypatch
+):
+    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "settings")
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop" / "__init__.py").touch()
+    (tmp_path / "settings.py").write_text(SETTINGS)
+    (tmp_path / "shop" / "emails.py").write_text(EMAILS.format(parameters="shop"))
+    with EchoMQ(server.url, default_queue=queue) as mq:
+        for name in ("welcome", "gone"):
+            mq.job(name=f"shop.emails.{name}")(lambda: None).every(days=1, first_in=3_600, name=name).register()
+        with closing(Process(tmp_path, "", server, queue, command=("-c", WORKER))):
+            wait_until(lambda: mq.run(unknown_scheduled(queue)) == [({"shop.emails.gone": ["gone"]}, True)])
 
 
 @pytest.mark.slow

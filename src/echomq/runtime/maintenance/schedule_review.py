@@ -1,6 +1,7 @@
 """Checks the stored next runs of a queue's schedules, and corrects any that are wrong.
 
-This happens when a worker starts, since it may have new time zone data, and when the server's clock goes back.
+This happens when a worker starts, since it may have new time zone data, and when the server's clock goes back. The
+review also notes the jobs that the schedules send but that the worker doesn't know, for `echomq health`.
 
 For comparing the stored schedules with the code, see `app/worker/declared_schedules/schedule_sync.py`.
 """
@@ -18,9 +19,13 @@ from echomq.protocol.call import Call, Plan
 from echomq.protocol.schedule_records import ScheduleRecords
 from echomq.protocol.schedule_store import ScheduleClock, ScheduleStore
 from echomq.protocol.verbs import cron
+from echomq.runtime.maintenance.heartbeat import DeclaringWorker
 from echomq.runtime.periodic_loop import log
 from echomq.scheduling.outdated_slots import CLOCK_SLACK_MS, corrected, state_fields, utc_offset_ms
 from echomq.wire import AsyncConnector
+
+_MAX_SCHEDULES_PER_JOB: Final = 10
+"""How many schedules are noted for an unknown job, so that removing one of them doesn't hide the others."""
 
 _LEAP_MS: Final = 10_000
 _WATCH_S: Final = 600.0
@@ -33,8 +38,11 @@ The clock may jump back, and the schedules' next runs then need correcting.
 class ScheduleReview:
     """Reviews the stored next runs of one queue's schedules, in short steps."""
 
-    def __init__(self, queue: str, clock: ScheduleClock) -> None:
-        self._queue = queue
+    def __init__(self, queue: str, clock: ScheduleClock, worker: DeclaringWorker | None = None) -> None:
+        self._queue, self._worker = queue, worker
+        self._known_jobs: set[str] = set()
+        self.unknown_jobs: dict[str, list[str]] = {}
+        """The jobs that schedules send but that the worker doesn't know, each with the names of some such schedules."""
         self._store = partial(ScheduleStore, queue, clock)
         self._cursor: tuple[int, str] | None = None
         self._clock_ms: float | None = None
@@ -75,6 +83,8 @@ class ScheduleReview:
         cursor = self._cursor = self._cursor or cron.SCAN_START
         found = await conn.run(self._store().scan(cursor, slack_ms=CLOCK_SLACK_MS))
         self.has_seen_many |= found.cursor is not None
+        if self._worker is not None:
+            self._note_unknown(self._worker, found.jobs)
         names = list(found.doubtful)
         for name, tz, slot_ms, offset_ms in found.zoned:
             with suppress(InvalidInputError):  # the error is reported when the schedule is due
@@ -94,6 +104,15 @@ class ScheduleReview:
             )
             self._moved = 0
         return moved
+
+    def _note_unknown(self, worker: DeclaringWorker, jobs: dict[str, list[str]]) -> None:
+        for job in jobs.keys() - self._known_jobs:
+            if worker.import_job and job not in self.unknown_jobs and worker.lack_for(job) == "name":
+                worker.import_job(job)
+            if worker.lack_for(job) == "name":
+                self.unknown_jobs[job] = (self.unknown_jobs.get(job, []) + jobs[job])[:_MAX_SCHEDULES_PER_JOB]
+            else:
+                self._known_jobs.add(job)
 
     def _correct(self, name: str) -> Plan[bool]:
         """Correct a schedule's stored next run if it is wrong, and return whether it was wrong.
