@@ -43,3 +43,8 @@ def test_report_says_that_the_schedule_became_busy_during_the_question(mq, scene
 def test_button_of_one_run_says_what_to_do(mq, scene):
     scene.schedule.run_now()
     assert ADVICE in show(mq, f"job?id={scene.runs[0].id}").press("Retry").text
+
+
+@pytest.mark.parametrize("left", ["many", "9" * 5_000], ids=["a word", "too long"])
+def test_link_with_an_invalid_count_shows_no_report(mq, left):
+    assert "will run again" not in show(mq, f"jobs?did=retry&n=1&left={left}").text

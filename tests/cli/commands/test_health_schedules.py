@@ -7,7 +7,8 @@ import pytest
 
 from echomq import EchoMQ
 from echomq.app.execution.unknown_jobs import IMPORTERS
-from echomq.protocol.verbs import workers
+from echomq.protocol.keys import keys
+from echomq.protocol.verbs import cron, workers
 from support.apps import burst, live_worker
 from support.servers import wait_until
 
@@ -92,12 +93,28 @@ def test_check_fails_until_the_last_schedule_of_the_job_is_mended(mq, crowd, reg
     assert codes == [3, 3, 0]
 
 
-def test_heartbeat_names_ten_schedules_of_a_job_and_none_that_is_paused(crowd, register, serving):
-    for number in range(30):
+def test_scan_names_ten_schedules_of_a_job_and_none_that_is_paused(mq, queue, register):
+    for number in range(12):
         register(f"customer:{number}")
     register("paused", "another", paused=True)
-    with serving(10):
-        pass
+    jobs = mq.run(cron.scan(queue, cron.SCAN_START, slack_ms=2_000)).jobs
+    assert {job: len(names) for job, names in jobs.items()} == {"old": 10}
+
+
+def test_worker_names_ten_schedules_of_a_job_and_tries_to_import_it_once(mq, register, serving, imported):
+    for number in range(200):
+        register(f"customer:{number}")
+    register("scanned last", "another", overlap="wait")
+    with serving(10 + 1):
+        assert imported == ["old", "another"]
+
+
+def test_unknown_job_comes_before_a_higher_code(mq, queue, shop, register, health, other_worker):
+    register("a")
+    shop.raw.execute("ZADD", keys(queue).repeat, 1, "a")
+    other_worker(jobs=["new"], unknown_scheduled={})
+    result = health()
+    assert (result.code, "overdue" in result.out) == (3, True)
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -150,6 +167,14 @@ def test_malformed_report_does_not_break_the_check(register, health, other_worke
     register("a")
     other_worker(jobs=["new"], unknown_scheduled=report)
     assert health().code == 3
+
+
+def test_unreadable_heartbeats_do_not_hide_the_queues_line(shop, register, health, other_worker):
+    register("a")
+    other_worker()
+    shop.raw.execute("SET", keys(shop.queue).workers_info, "damaged")
+    assert health().out.startswith(f"{shop.queue}: ")
+    shop.raw.execute("DEL", keys(shop.queue).workers_info, keys(shop.queue).workers)
 
 
 @pytest.fixture

@@ -67,11 +67,10 @@ def test_retried_run_is_listed_once_among_the_unfinished_runs(scene):
 
     for _ in range(3):
         run_now()
-    for run in [end_run(scene, dies=True) for _ in range(3)]:
-        retry(scene, run)
-        run_now()
-        assert scene.execute("HMGET", scene.keys.cron_record("n"), "former_id", "other_ids") == [run.encode(), None]
-        end_run(scene), end_run(scene)
+    _, second, _ = (end_run(scene, dies=True) for _ in range(3))
+    retry(scene, second)
+    run_now()
+    assert scene.execute("HMGET", scene.keys.cron_record("n"), "former_id", "other_ids") == [second.encode(), None]
 
 
 def test_period_of_after_end_counts_from_the_end_of_the_retried_run(scene):

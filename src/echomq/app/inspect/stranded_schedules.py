@@ -12,7 +12,8 @@ from echomq.app.inspect.waiting.why import unknown_names
 from echomq.app.inspect.workers import unknown_scheduled, workers_of
 from echomq.app.payload.encoding import name_in
 from echomq.protocol.call import Plan
-from echomq.protocol.composition import one, together
+from echomq.protocol.composition import one, or_refusal, together
+from echomq.protocol.errors import ServerError
 from echomq.protocol.views.schedule_view import one_schedule, schedule_page
 
 _DUE_NEXT: Final = 100
@@ -22,7 +23,10 @@ _DUE_NEXT: Final = 100
 def stranded_schedules(overview: QueueOverview) -> Plan[dict[str, str]]:
     """Map each job that no live worker knows to the name of a schedule that will send it. A paused queue sends none."""
     queue = overview.queue
-    if overview.seen.paused or not overview.seen.schedules or not (reports := (yield from unknown_scheduled(queue))):
+    if overview.seen.paused or not overview.seen.schedules:
+        return {}
+    reports = yield from or_refusal(unknown_scheduled(queue))
+    if isinstance(reports, ServerError) or not reports:
         return {}
     workers = yield from workers_of(queue, overview.seen.now_ms)
     named = {job: names for jobs, _ in reports for job, names in jobs.items()}

@@ -60,7 +60,7 @@ def revival(chosen: Collection[Place], scope: Scope, wanted: Collection[str] = (
     cancelled = {place for place in reached if jobs[place].cancelled}
     withdrawn = {place for place in flows.withdrawn(reached, wanted) if jobs[place].dead}
     refused = {place: hopeless[place] for place in dead if place in hopeless}
-    overlapping = {place: waiting[place] for place in dead if place in waiting and place not in hopeless}
+    overlapping = {place: waiting[place] for place in dead if place in waiting}
     return Revival(levels, along, cancelled, withdrawn, set(dead) - withdrawn - left.keys(), refused, overlapping)
 
 
