@@ -238,7 +238,12 @@ _CLASSES: dict[str, type[ServerError]] = {
     "OOM": ServerFullError,
 }
 
+OVERLAP_ADVICE: Final = (
+    "a schedule with overlap or after_end has one run at a time: retry again when that run has ended, "
+    "and pause the schedule meanwhile if it is never idle"
+)
 _ADVICE: dict[str, str] = {
+    "is an unfinished run of its schedule": OVERLAP_ADVICE,
     "token mismatch": "the job has since been claimed again, and the worker that now holds it will record its outcome",
     "write lost": "the server has lost what this run recorded earlier, as in a failover: let the job start again",
     "job gone": "the job no longer exists: it was completed or removed",

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from echomq import EchoMQ
+from echomq import EchoMQ, Every
 from echomq.app.execution.unknown_jobs import IMPORTERS
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import cron, workers
@@ -209,3 +209,25 @@ def test_error_of_an_unknown_run_names_aliases_before_removal(mq, register):
     burst(mq, unknown_patience=0)
     (run,) = mq.inspect.jobs(state="dead")
     assert run.error.index("`aliases`") < run.error.index("--remove")
+
+
+@pytest.mark.parametrize(
+    ("other_job", "is_first", "code"), [("new", False, 0), ("foreign", False, 3), ("new", True, 3)]
+)
+def test_declared_schedule_fails_the_check_unless_a_live_worker_will_stop_it(
+    server, queue, serving, health, other_job, is_first, code
+):
+    def declare():
+        with EchoMQ(server.url, default_queue=queue) as canary:
+            canary.job(name=other_job)(lambda: None)
+            canary.job(name="added", schedule=Every(days=1, first_in=YEAR))(lambda: None)
+            burst(canary)
+
+    if is_first:
+        declare()
+        with server.client() as raw:  # a module that exists, but that the worker hasn't imported
+            raw.execute("HSET", keys(queue).cron_record("added"), "module", "this")
+    with serving(int(is_first)):
+        if not is_first:
+            declare()
+        assert health().code == code

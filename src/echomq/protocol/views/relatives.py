@@ -41,6 +41,10 @@ class Relatives(NamedTuple):
     """Whether the job is dead, and no cancel or expiry is the cause, not even that of a descendant."""
     replaced: bool
     """Whether another job has taken this job's own id."""
+    schedule_is_busy: bool
+    """Whether `schedule` has an unfinished run."""
+    schedule: str | None
+    """The name of the job's schedule, if the job is a dead run of a schedule that forbids overlapping runs."""
 
 
 def parents_in(queue: str, parent: str | None, parent_queue: str | None, also: str | None) -> tuple[Place, ...]:
@@ -61,11 +65,13 @@ def relatives(queue: str, ids: Sequence[str]) -> Plan[dict[Place, Relatives]]:
 
 def _relatives(queue: str, reply: Reply) -> dict[Place, Relatives]:
     found: dict[Place, Relatives] = {}
-    for job_id, dead, error, parent, parent_queue, policy, also, failed, *flags in map(as_list, as_list(reply)):
+    for job in map(as_list, as_list(reply)):
+        job_id, dead, error, parent, parent_queue, policy, also, failed, *flags, schedule = job
         parents = () if policy == b"id" else parents_in(queue, *map(text_or_none, (parent, parent_queue, also)))
         cause = text_of(error) if dead else None
-        found[queue, text_of(job_id)] = Relatives(
-            bool(dead), is_cancellation(cause), is_withdrawal(cause), parents, bool(failed), *map(bool, flags)
+        state = bool(dead), is_cancellation(cause), is_withdrawal(cause)
+        found[queue, text_of(job_id)] = Relatives._make(
+            (*state, parents, bool(failed), *map(bool, flags), text_or_none(schedule))
         )
     return found
 
