@@ -11,7 +11,7 @@ from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleRecord
 from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.validation import MAX_MS
 from echomq.protocol.verbs.cron import CronFired, Occurrence
-from echomq.scheduling.intervals import slot_before
+from echomq.scheduling.intervals import interval_start
 from echomq.scheduling.missed_runs import DueRun, due_run, schedule_times
 from echomq.scheduling.occurrence_payload import payload_for_slot
 from echomq.scheduling.outdated_slots import current_slot, stored_slot, utc_offset_ms
@@ -39,17 +39,18 @@ def fire_call(
         step = DueRun((), slot_ms)
     else:
         # A scheduled time that had to wait for the previous run to end does not count as missed.
-        if entry.history.waits_for or entry.history.ended_ms:
-            definition = replace(definition, catch_up="one", catch_up_limit=None)
-        step = due_run(times, definition, slot_ms, due_ms, now_ms, entry.history.runs)
+        has_waited = entry.history.waits_for or entry.history.ended_ms
+        rules = replace(definition, catch_up="one", catch_up_limit=None) if has_waited else definition
+        step = due_run(times, rules, slot_ms, due_ms, now_ms, entry.history.runs)
     slots, rest = step.slots[:_SLOTS_PER_CALL], step.slots[_SLOTS_PER_CALL:]
     # Scheduled times that don't fit in this call stay due. If overlap is not allowed, they are skipped instead, because
     # their runs would overlap the first one.
     next_ms, skipped = (rest[0], 0) if rest and definition.overlap == "allow" else (step.next_ms, len(rest))
     occurrences: list[Occurrence] = []
     for slot in slots:
-        since_ms = slot_before(entry, definition, times.slots, slot)
-        payload = payload_for_slot(definition.template, since_ms, slot, definition.expires_in_ms) or definition.template
+        since_ms = interval_start(entry, definition, times.slots, slot, slot_ms)
+        template, offset_ms = definition.template, utc_offset_ms(definition.tz, slot)
+        payload = payload_for_slot(template, since_ms, slot, offset_ms, definition.expires_in_ms) or template
         occurrences.append(Occurrence(mint(), slot, due_ms if slot == slot_ms else times.due_ms(slot), payload))
     return store.fire(
         entry,

@@ -16,9 +16,15 @@ _decode: Final = msgspec.json.Decoder(_Envelope).decode
 
 
 def payload_for_slot(
-    template: bytes, since_ms: int | None, slot_ms: int, expires_in_ms: int | None = None, *, backfilled: bool = False
+    template: bytes,
+    since_ms: int | None,
+    slot_ms: int,
+    offset_ms: int | None = None,
+    expires_in_ms: int | None = None,
+    *,
+    backfilled: bool = False,
 ) -> bytes | None:
-    """Return a run's payload: the schedule's template plus `slot_ms` and, if set, `since_ms` and `expires_ms`.
+    """Return a run's payload: the schedule's template plus its interval and, if set, its UTC offset and expiry.
 
     Returns None if the template is not in our format. Templates from other clients are enqueued unchanged.
     """
@@ -30,7 +36,8 @@ def payload_for_slot(
     # A backfilled run is due when it is sent, not at its scheduled time.
     due = ',"at_ms":null,"delay_ms":0' if backfilled else ""
     since = "" if since_ms is None else f',"since_ms":{since_ms}'
+    offset = f',"slot_offset_ms":{offset_ms}' if offset_ms else ""
     expires = "" if expires_in_ms is None else f',"expires_ms":{slot_ms + expires_in_ms}'
     # Append the fields to the end of the template's JSON object. If the template has the same keys, the appended values
-    # then override them.
-    return template.rstrip()[:-1] + f'{due}{since},"slot_ms":{slot_ms}{expires}}}'.encode()
+    # then override them. Scripts and listings look for the fields at the end, in this order.
+    return template.rstrip()[:-1] + f'{due}{since}{offset},"slot_ms":{slot_ms}{expires}}}'.encode()

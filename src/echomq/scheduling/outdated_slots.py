@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from datetime import timedelta
 from typing import Final
 
-from echomq.identity.times import utc_datetime
 from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleHistory, ScheduleKind, ScheduleRecord
 from echomq.scheduling.missed_runs import ScheduleTimes, schedule_times
 from echomq.scheduling.time_zones import zone
 from echomq.scheduling.timetable import Timetable
+from echomq.scheduling.wall_clock import offset_at
 
 CLOCK_SLACK_MS: Final = 2_000
 """How far the server's clock may go back without a schedule being corrected.
@@ -26,9 +25,10 @@ def utc_offset_ms(tz: str, slot_ms: int | None) -> int | None:
     """Return a zone's UTC offset at a slot according to this host's data, or None for UTC or if there is no slot."""
     if tz in ("", "UTC") or slot_ms is None:
         return None
+    found = zone(tz)
     try:
-        return (utc_datetime(slot_ms).astimezone(zone(tz)).utcoffset() or timedelta()) // timedelta(milliseconds=1)
-    except OverflowError:
+        return offset_at(found, slot_ms // 1_000) * 1_000
+    except OverflowError, ValueError:  # the slot is after the year 9999
         return None
 
 

@@ -124,11 +124,11 @@ def test_interval_is_the_same_for_fired_caught_up_and_backfilled_runs(
 
 
 @pytest.mark.parametrize("options", [{}, {"overlap": "skip"}])
-def test_overdue_run_keeps_its_old_interval_when_the_schedules_timing_changes(scene: Scene, options: Any) -> None:
+def test_overdue_run_covers_the_missed_old_times_when_the_schedules_timing_changes(scene: Scene, options: Any) -> None:
     first = scene.note.every(hours=1, name="n", first_in=HOUR, **options).register().next_run
     scene.mq.clock.advance(hours=2, minutes=10)
     assert scene.note.every(days=1, name="n", first_in=HOUR, **options).register().caught_up == 1
-    assert scene.drained() == [(first, first + HOUR)]
+    assert scene.drained() == [(first - HOUR, first + HOUR)]
 
 
 def test_with_the_after_end_option_an_interval_starts_at_the_previous_scheduled_time(scene: Scene) -> None:

@@ -333,9 +333,39 @@ def test_cron_line_waits_for_a_start_that_is_added_until_it_is_removed(rig: Rig)
     assert (added.next_run, removed.next_run) == (first + timedelta(days=300), first)
 
 
-def test_changed_first_in_does_not_move_the_next_run(rig: Rig) -> None:
-    before = rig.send.every(hours=1, name="n", first_in=timedelta(days=300)).register().next_run
-    assert rig.send.every(hours=1, name="n", first_in=5).register().next_run == before
+@pytest.mark.table
+@pytest.mark.parametrize("options", [{}, {"overlap": "wait"}, {"after_end": True}], ids=str)
+def test_first_in_brings_only_the_first_run_forward_and_never_puts_it_off(rig: Rig, options: dict[str, Any]) -> None:
+    def register(hours: float) -> Any:
+        return rig.send.every(days=1, name="n", first_in=hours * 3_600, **options).register()
+
+    register(7_000)
+    sooner = register(1)
+    assert (sooner.verdict, sooner.kept) == (Registration.UPDATED, False)
+    assert rig.fire(0.5) == 0
+    assert (register(1).next_run, register(2).next_run) == (sooner.next_run, sooner.next_run)
+    assert rig.fire(0.6) == 1
+    rig.complete(rig.claim())
+    assert (register(0).verdict, rig.fire(1)) == (Registration.UNCHANGED, 0)
+
+
+def test_first_in_that_is_a_moment_shorter_changes_nothing(rig: Rig) -> None:
+    rig.send.every(days=1, name="n", first_in=3_600).register()
+    assert rig.send.every(days=1, name="n", first_in=3_599.5).register().verdict is Registration.UNCHANGED
+
+
+def test_shorter_first_in_does_not_put_a_run_off_by_its_jitter(rig: Rig) -> None:
+    schedules = (rig.send.every(days=1, name="n", first_in=3_600 - 10 * n, jitter=80_000) for n in range(12))
+    runs = [schedule.register().next_run for schedule in schedules]
+    assert runs == sorted(runs, reverse=True)
+
+
+def test_first_in_that_ends_on_a_day_off_does_not_put_the_first_run_off(rig: Rig) -> None:
+    days_off = (rig.began.date(), rig.began.date() + timedelta(days=5))
+    rig.send.every(days=1, name="n", first_in=60, exclude=days_off).register()
+    assert (
+        rig.send.every(days=1, name="n", first_in=60.5, exclude=days_off).register().verdict is Registration.UNCHANGED
+    )
 
 
 def test_new_interval_does_not_wait_for_the_first_in_of_the_old_one(rig: Rig) -> None:
@@ -411,6 +441,18 @@ async def test_review_is_repeated_if_a_reconnect_raises_invalid_input(rig: Rig, 
                 await review.step(conn)
             passwords.append("any")
             assert await review.step(conn) == 1
+
+
+@pytest.mark.parametrize("hours", [-1, 1])
+def test_intervals_join_when_updated_time_zone_data_moves_the_runs(
+    rig: Rig, town: Callable[[int], None], hours: int
+) -> None:
+    rig.send.cron(rig.daily(5), name="n", tz="Test/Town").register()
+    rig.fire(6)
+    town(hours)
+    rig.fire(73)
+    earlier, later = (json.loads(rig.claim().payload) for _ in range(2))
+    assert later["since_ms"] == earlier["slot_ms"]
 
 
 @pytest.mark.parametrize("offsets", [(0, -1, -1, -1), (-1, 0, -1, 0), (0, -1, 0, -1)])

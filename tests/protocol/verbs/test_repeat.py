@@ -156,6 +156,17 @@ def test_late_fire_enqueues_one_job_and_stays_aligned_to_the_period(scene: Scene
     assert scene.run(jobs.pending_size(scene.queue)) == 1
 
 
+@pytest.mark.parametrize(("built_for", "next_in"), [(1, 2), (2, 3), (3, 3), (-1, 3), (0.5, 3)])
+def test_slot_that_became_due_after_the_payload_was_built_stays_due(
+    scene: Scene, built_for: float, next_in: int
+) -> None:
+    first = scene.now_ms() - 2 * HOUR - 5
+    scene.run(repeat.register(scene.queue, "n", every_ms=HOUR, template=b"t", first_run_ms=first))
+    payload = b'{"v":1,"job":"j","slot_ms":%d}' % (first + built_for * HOUR)
+    call = repeat.fire(scene.queue, "n", score=str(first), job_id=scene.mint(), payload=payload, template=b"t")
+    assert scene.run(call) == Fired(Firing.FIRED, first + next_in * HOUR)
+
+
 def test_client_with_a_fast_clock_cannot_fire_early(scene: Scene) -> None:
     at = register(scene, late_ms=-60_000)
     host_now = scene.now_ms() + HOUR

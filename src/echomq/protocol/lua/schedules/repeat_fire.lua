@@ -9,7 +9,7 @@
 --   {early, score} if it is not due on the server's clock; {duplicate, score} if the id is taken;
 --   {unreadable, -1} for a record without a period or a template, whose name is removed from `repeat` so that it cannot
 --   stay due forever; EMQKIND
--- invariant: each slot has one occurrence; slots are at score + k x period, and the next slot is after now.
+-- invariant: each slot has one occurrence; slots are at score + k x period, and the next slot follows the one fired.
 -- @include now
 -- @include check_period
 -- @include check_job_id
@@ -38,8 +38,11 @@ end
 if ARGV[4] and redis.sha1hex(template) ~= ARGV[5] then return { 'lost', score } end
 if id_is_taken(ARGV[3]) then return { 'duplicate', score } end
 local grid = math.max(score, 0)
-local next_run = math.min(grid + period * (math.floor((now - grid) / period) + 1), MAX_INTEGER)
 local slot = now - (now - grid) % period
+-- A later slot may have become due since the client built the payload. It stays due, or no interval would cover it.
+local built_for = tonumber(string.match(string.sub(ARGV[4] or '', -64), '"slot_ms":(%d+)[^{}]*}$') or slot)
+if built_for >= grid and (built_for - grid) % period == 0 then slot = math.min(slot, built_for) end
+local next_run = math.min(slot + period, MAX_INTEGER)
 local spans, last, earlier = unpack(redis.call('HMGET', record, 'ran_ahead', 'last_id', 'earlier_ids'))
 if ran_ahead(spans, slot) then
   redis.call('ZADD', KEYS[1], next_run, ARGV[1])
