@@ -158,6 +158,16 @@ def test_nightly_report_check_passes_only_after_a_recent_success(recipe, server,
     assert nightly.is_overdue(datetime.now(UTC) + timedelta(hours=28))
 
 
+def test_nightly_report_is_for_the_local_day_before(recipe, server, capsys):
+    nightly = recipe("nightly-report")
+    with nightly.mq.testing(server.url):
+        schedule = nightly.report.cron("0 2 * * *", name="nightly", paused=True)
+        schedule.register()
+        schedule.backfill(*(datetime(2026, 2, day, tzinfo=nightly.ZONE) for day in (1, 2)))
+        nightly.mq.drain_blocking(raise_errors=True)
+    assert "The report for 2026-01-31" in capsys.readouterr().out
+
+
 @pytest.mark.repeated
 def test_each_user_gets_one_digest_at_eight_in_their_zone_even_if_the_plan_runs_twice(recipe, server):
     app = recipe("daily-digest")

@@ -55,7 +55,7 @@ def test_the_nightly_report_runs_once_a_day(echomq: EchoMQ) -> None:
     for night in range(2):
         echomq.clock.advance(days=1)
         echomq.drain_blocking()
-        due = (first.next_slot + timedelta(days=night)).astimezone(ZoneInfo("UTC"))
+        due = (first.next_slot + timedelta(days=night)).astimezone(ZoneInfo("Asia/Tokyo"))
         assert outbox[-1] == f"report of {due:%d %B}"
     assert len(outbox) == 2
 
