@@ -280,3 +280,17 @@ def test_shorter_first_in_brings_a_declared_schedule_forward(export: Export) -> 
     export.mq.clock.advance(HOUR)
     export.mq.drain_blocking(schedules=True)
     assert len(export.intervals) == 1
+
+
+def test_first_run_with_after_end_covers_one_period(export: Export) -> None:
+    export.register("after_end")
+    export.run()
+    assert [end - start for start, end in export.intervals] == [10 * HOUR]
+
+
+def test_first_run_covers_one_period_if_the_old_schedule_only_ran_by_hand(export: Export) -> None:
+    export.register("after_end", first_in=HOUR)
+    export.schedule.run_now()
+    export.register("later")
+    export.run()
+    assert export.intervals[1:] == [(NOON - 20 * HOUR, NOON + 4 * HOUR)]
