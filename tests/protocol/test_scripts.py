@@ -107,7 +107,7 @@ def files_with(pattern: str) -> set[str]:
 def test_job_rows_are_created_only_in_new_job_lua_and_add_plain_job_lua() -> None:
     assert files_with(r"'attempts', '?0\b") == {"lib/new_job.lua", "lib/add_plain_job.lua"}
     replace_a_payload = {"lib/dedup_follower.lua", "lib/drop_expiry.lua", "lib/restart_expiry.lua"}
-    replace_a_payload |= {"reschedule_job.lua", "update_data.lua"}
+    replace_a_payload |= {"lib/fire_schedule.lua", "reschedule_job.lua", "update_data.lua"}
     assert files_with(r"'HSET(NX)?'.*'payload'") - replace_a_payload == {"lib/new_job.lua", "lib/add_plain_job.lua"}
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Container, Iterable, Mapping, Sequence
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from hashlib import blake2s
 from typing import Final, TypeVar
 from urllib.parse import urlencode
@@ -109,6 +109,7 @@ def moment(at: datetime | None) -> Html:
     """Render an absolute time in UTC. JavaScript adds the time in the browser's zone."""
     if at is None:
         return Html()
+    at = at.astimezone(UTC)
     return html('<time data-local datetime="{}">{} UTC</time>', at.isoformat(), f"{at:%Y-%m-%d %H:%M:%S}")
 
 

@@ -18,7 +18,7 @@ from echomq.app.inspect.timeline import SpanInfo, timeline
 from echomq.app.inspect.waiting.reasons import Explained, Explanation
 from echomq.app.inspect.waiting.why import why_job
 from echomq.app.inspect.workers import WorkerInfo, workers_of
-from echomq.app.payload.encoding import Envelope, decode_body
+from echomq.app.payload.encoding import Envelope, decode_body, local_slot
 from echomq.app.payload.placeholders import placeholders_of
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codecs
@@ -138,7 +138,7 @@ class JobInfo(Explained):
     timeline: tuple[SpanInfo, ...] | None = field(default=None, repr=False)
     """The job's waits, runs and steps in order, as far as they are recorded. None in listings and in eager mode."""
     slot: datetime | None = None
-    """The job's scheduled time, if it is a run of a schedule or of a backfill."""
+    """For a run of a schedule or of a backfill, its scheduled time, with the UTC offset of the schedule's zone."""
 
 
 @dataclass(slots=True)
@@ -292,6 +292,6 @@ def _info(job: JobView, context: _RelatedData) -> JobInfo:
         placeholders=() if envelope is None else placeholders_of(envelope),
         attempt=job.attempt,
         waits_for=job.waits,
-        slot=instant(job.slot_ms),
+        slot=None if job.slot_ms is None else local_slot(job.slot_ms, job.slot_offset_ms),
         cause=first_line(cause_first(job.last_error, child_name)) if job.last_error else None,
     ).internal_attach(why)

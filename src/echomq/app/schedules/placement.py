@@ -49,7 +49,7 @@ class Placement:
 
         If there is no step left, return the fields that the schedule's record still lacks.
         """
-        stored = own.entry.history.placed_from if own.entry else ""
+        stored = own.entry.history.internal_placed_from if own.entry else ""
         if self.is_chosen or stored == self.place.queue:
             wanted = self.place.queue if self.is_chosen else ""
             return {} if stored == wanted else {"placed_from": wanted}
@@ -80,7 +80,7 @@ class Placement:
         if stored is None or (definition := stored.record.definition) is None or stored.owner:
             return False
         job = self.mq.internal_main_name(name_in(definition.template, len(definition.template)) or "")
-        return job == self.job and stored.record.history.placed_from != stored.place.queue
+        return job == self.job and stored.record.history.internal_placed_from != stored.place.queue
 
 
 def _hold(old: StoredSchedule) -> Plan[bool]:

@@ -23,7 +23,7 @@ LONG: Final = 4_096
 """How many bytes of a payload or an error are read for a listing."""
 
 _STARTED: Final = re.compile(r"([0-9]{1,20}) ([0-9]{1,20}) (.*)")
-_SLOT: Final = re.compile(rb',"slot_ms":([0-9]{1,16})(?:,"expires_ms":[0-9]+)?}$')
+_SLOT: Final = re.compile(rb'(?:,"slot_offset_ms":(-?[0-9]+))?,"slot_ms":([0-9]{1,16})(?:,"expires_ms":[0-9]+)?}$')
 _VIEW_JOBS: Final = script("view_jobs")
 
 
@@ -85,6 +85,8 @@ class JobView(Record, frozen=True):
     """The allowed hours that the job is waiting for, as readable text."""
     slot_ms: int | None = None
     """The job's scheduled time, if a schedule created it."""
+    slot_offset_ms: int = 0
+    """The UTC offset of the schedule's zone at `slot_ms`."""
     is_declined: bool = False
     """Whether the job is delayed because the last worker that claimed it could not run it."""
 
@@ -150,7 +152,7 @@ def from_row(
     # The `hours` field starts with the token of the claim that wrote it. Ignore the field if the job has been claimed
     # again since.
     is_closed = is_ahead and token == str(attempts)
-    slot = _SLOT.search(field(b"payload_end") or field(b"payload", b"")[-64:])
+    slot = _SLOT.search(field(b"payload_end") or field(b"payload", b"")[-96:])
     return JobView(
         queue=queue,
         id=job_id,
@@ -182,7 +184,8 @@ def from_row(
         waits=text_or_none(field(b"waits")) if is_ahead and not is_closed and state is State.SCHEDULED else None,
         hours=hours if is_closed else None,
         is_declined=is_ahead and field(b"declined", b"").startswith(b"%d " % attempts),
-        slot_ms=int(slot[1]) if slot else None,
+        slot_ms=int(slot[2]) if slot else None,
+        slot_offset_ms=int(slot[1] or 0) if slot else 0,
         options=options,
         attempt=failures + 1
         if is_within_attempt

@@ -22,7 +22,7 @@ from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import decode, decode_body, name_in
 from echomq.app.schedules.declared import DeclaredSchedule
 from echomq.app.schedules.job_schedule import definition_for
-from echomq.app.schedules.registration import same_times
+from echomq.app.schedules.next_run import same_times
 from echomq.app.schedules.schedule_options import Timing
 from echomq.app.worker.declared_schedules.schedule_declarers import Declarer, source_digest
 from echomq.protocol.schedule_records import ScheduleDefinition

@@ -35,6 +35,20 @@ local function is_held_in_lane(record, last_id)
     or best_effort('HGET', base .. 'lanes:rules', record.group .. ':pause') == '1'
 end
 
+-- The end of an occurrence's payload. It captures the start of the interval, and the fields after that.
+local SINCE = ',"since_ms":(%d+)(,"slot_[^{}]*})$'
+
+-- Return where the next run's interval starts after an occurrence was skipped because of the job `holder`, if any.
+-- A deduplication key that replaces may have given that job the occurrence's payload. It then covers this interval,
+-- and also its own if it had one in its `earlier` payload.
+local function carry_interval(payload, slot, holder, earlier)
+  if not holder or best_effort('HGET', row_of(holder), 'payload') ~= payload then return string.match(payload, SINCE) end
+  local since = string.match(earlier or '', SINCE)
+  if not since then return string.match(payload, SINCE) and slot end
+  redis.call('HSET', row_of(holder), 'payload', (string.gsub(payload, SINCE, ',"since_ms":' .. since .. '%2')))
+  return slot
+end
+
 -- Enqueue one occurrence, unless it must be skipped. Returns the outcome, and the id of the job that is in the way:
 --   'enqueued'
 --   'lane_paused'        the last occurrence is still pending in a paused lane
@@ -145,6 +159,7 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
     local id, slot_text, _, payload = occurrence_at(i)
     local slot = tonumber(slot_text)
     if slot > last_slot and runs < max_runs and not (record.ran_ahead and ran_ahead(record.ran_ahead, slot)) then
+      local earlier = record.dedup_way and last_id and best_effort('HGET', row_of(last_id), 'payload')
       local outcome, other_id = admit_occurrence(id, payload, record, last_id)
       if outcome == 'enqueued' then
         ids[#ids + 1] = id
@@ -153,6 +168,9 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
         newest, last_id, last_slot, runs = i, id, slot, runs + 1
       else
         skipped, blocker = skipped + 1, other_id
+        -- With the default `catch_up`, there is only one occurrence, and its time must not be left out.
+        local since = not record.catch_up and carry_interval(payload, slot_text, other_id, other_id == last_id and earlier)
+        if since then redis.call('HSET', record_key, 'first_interval', since .. ' ' .. (next_slot == '' and 0 or next_slot)) end
       end
     end
   end

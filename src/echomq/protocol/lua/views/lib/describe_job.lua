@@ -57,7 +57,7 @@ local function describe_job(id, cap, error_cap, completed)
     local most = LISTED[n] == 'last_error' and error_cap or cap
     if row[n] then job[#job + 1], job[#job + 2] = LISTED[n], string.sub(row[n], 1, most) end
   end
-  if payload_size > tonumber(cap) then job[#job + 1], job[#job + 2] = 'payload_end', string.sub(payload, -64) end
+  if payload_size > tonumber(cap) then job[#job + 1], job[#job + 2] = 'payload_end', string.sub(payload, -96) end
   local options = options_in(row)
   if options then job[#job + 1], job[#job + 2] = 'options', options end
   if completed and size > 0 then
