@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from unittest.mock import patch
 from weakref import WeakKeyDictionary
 
 from echomq import EchoMQ
+from echomq.app.worker.declared_schedules import schedule_declarations
+from echomq.app.worker.declared_schedules.schedule_declarers import source_digest
 from echomq.app.worker.declared_schedules.schedule_sync import ScheduleSync, SyncReport
 from echomq.protocol.call import Plan
 
@@ -14,10 +17,8 @@ SOURCES: WeakKeyDictionary[EchoMQ, str] = WeakKeyDictionary()
 
 
 def sync_of(mq: EchoMQ, queues: Sequence[str], *, prune: bool = False) -> ScheduleSync:
-    syncing = ScheduleSync(mq, queues, prune=prune)
-    for declaration in syncing.declared.values():
-        declaration.labels["source"] = SOURCES.get(mq, declaration.labels["source"])
-    return syncing
+    with patch.object(schedule_declarations, "source_digest", lambda name: SOURCES.get(mq) or source_digest(name)):
+        return ScheduleSync(mq, queues, prune=prune)
 
 
 def sync(mq: EchoMQ, queues: Sequence[str], *, prune: bool = False, search: Sequence[str] = ()) -> Plan[SyncReport]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import tzinfo
+from functools import lru_cache
 from typing import Final
 
 from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleHistory, ScheduleKind, ScheduleRecord
@@ -25,9 +27,14 @@ def utc_offset_ms(tz: str, slot_ms: int | None) -> int | None:
     """Return a zone's UTC offset at a slot according to this host's data, or None for UTC or if there is no slot."""
     if tz in ("", "UTC") or slot_ms is None:
         return None
-    found = zone(tz)
+    return _offset_ms(zone(tz), slot_ms)
+
+
+@lru_cache(maxsize=256)
+def _offset_ms(tz: tzinfo, slot_ms: int) -> int | None:
+    """Cached, because many schedules share a zone and a slot."""
     try:
-        return offset_at(found, slot_ms // 1_000) * 1_000
+        return offset_at(tz, slot_ms // 1_000) * 1_000
     except OverflowError, ValueError:  # the slot is after the year 9999
         return None
 

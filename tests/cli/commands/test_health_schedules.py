@@ -226,7 +226,7 @@ def test_declared_schedule_fails_the_check_unless_a_live_worker_will_stop_it(
     if is_first:
         declare()
         with server.client() as raw:  # a module that exists, but that the worker hasn't imported
-            raw.execute("HSET", keys(queue).cron_record("added"), "module", "this")
+            raw.execute("HSET", keys(queue).cron_record("added"), "origin", '["", "this", ["new"]]')
     with serving(int(is_first)):
         if not is_first:
             declare()

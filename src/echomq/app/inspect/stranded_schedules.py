@@ -50,5 +50,5 @@ def _will_rest(place: SchedulePlace, workers: Sequence[WorkerInfo]) -> Plan[bool
     That worker stops the schedule when it is due, unless it has already found it at its start and left it running.
     """
     stored: StoredSchedule | None = yield read(place)
-    jobs = stored.text("jobs").splitlines() if stored and stored.owner else []
+    jobs = list(stored.origin.jobs) if stored and stored.owner else []
     return unknown_names(jobs, workers) != jobs

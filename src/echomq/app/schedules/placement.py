@@ -13,12 +13,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from msgspec.structs import replace
-
 from echomq.app.client.client import Client
 from echomq.app.payload.encoding import name_in
-from echomq.identity.errors import EchoMQError
 from echomq.protocol.call import Call, Plan
+from echomq.protocol.keys import keys
 from echomq.protocol.schedule_records import ScheduleKind, ScheduleRecords
 from echomq.protocol.stored_schedules import HISTORY_FIELDS, SchedulePlace, StoredSchedule, read
 from echomq.protocol.verbs import cron
@@ -29,7 +27,7 @@ log: Final = logging.getLogger("echomq")
 _HOLD_MS: Final = 10_000
 """How long the old queue is kept from firing a schedule that is being moved. After a crash, the run is this late."""
 
-_Found = dict[str, StoredSchedule | EchoMQError]
+_Found = dict[str, StoredSchedule | None]
 
 
 @dataclass(slots=True)
@@ -42,7 +40,7 @@ class Placement:
     is_chosen: bool
     has_moved: bool = False
     _origins: frozenset[str] = frozenset()
-    """The other queues that had the schedule, or didn't answer. A later registration looks there again."""
+    """The other queues that had the schedule, or may have. A later registration looks there again."""
 
     def settle(self, own: ScheduleRecords) -> Plan[dict[str, str] | None]:
         """Take the next step in moving the schedule here, and return None so that the caller reads it again.
@@ -58,7 +56,7 @@ class Placement:
         found = yield from self.elsewhere(stored.split() if own.entry else None)
         self._origins = self._origins.union(found, stored.split())
         fields = {"placed_from": " ".join(sorted(self._origins))} if self._origins and not own.entry else {}
-        old = next((each for each in found.values() if isinstance(each, StoredSchedule)), None)
+        old = next(filter(None, found.values()), None)
         if old is None:
             return fields
         if own.entry is None:
@@ -70,17 +68,27 @@ class Placement:
         return None
 
     def elsewhere(self, among: Iterable[str] | None = None) -> Plan[_Found]:
-        """Look for the schedule in the app's other queues. Return it, or the error, for each queue that may have it."""
+        """Return the schedule from each of the app's other queues that has it, or None if that is uncertain."""
         queues = [queue for queue in self.mq.scope()[1] if queue != self.place.queue and queue in (among or (queue,))]
-        reads = [replace(read(SchedulePlace(queue, self.place.name)), verb=ADVISORY_READ) for queue in queues]
-        answers = zip(queues, (yield reads) if reads else (), strict=True)
-        return {queue: found for queue, found in answers if isinstance(found, EchoMQError) or self._follows_job(found)}
+        checks = [_exists(queue, self.place.name) for queue in queues]
+        found: _Found = {}
+        for queue, answer in zip(queues, (yield checks) if checks else (), strict=True):
+            stored = (yield read(SchedulePlace(queue, self.place.name))) if answer is True else None
+            if answer is not False and (stored is None or self._follows_job(stored)):
+                found[queue] = stored
+        return found
 
-    def _follows_job(self, stored: StoredSchedule | None) -> bool:
-        if stored is None or (definition := stored.record.definition) is None or stored.owner:
+    def _follows_job(self, stored: StoredSchedule) -> bool:
+        if (definition := stored.record.definition) is None or stored.owner:
             return False
         job = self.mq.internal_main_name(name_in(definition.template, len(definition.template)) or "")
         return job == self.job and stored.record.history.internal_placed_from != stored.place.queue
+
+
+def _exists(queue: str, name: str) -> Call[bool]:
+    """Whether a queue has a schedule of this name. This costs far less than a read, and doesn't wait in an outage."""
+    records = tuple(f"{getattr(keys(queue), kind)}:{name}" for kind in ScheduleKind)
+    return Call(ADVISORY_READ, records, (), bool, command="EXISTS", subject=name)
 
 
 def _hold(old: StoredSchedule) -> Plan[bool]:

@@ -29,7 +29,7 @@ def tenant(site, queue, *args, source=SAME, name="n"):
 def forget_sources(site):
     """Leave the records as 0.12 stores them."""
     for record in site.raw.execute("KEYS", "emq:{*}:cron:*"):
-        site.raw.execute("HDEL", record, "source", "module", "jobs")
+        site.raw.execute("HDEL", record, "origin")
 
 
 @pytest.mark.parametrize(("source", "formerly"), [(SAME, None), ("", False)], ids=["same code", "formerly=False"])

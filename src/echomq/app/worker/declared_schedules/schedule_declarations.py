@@ -26,9 +26,9 @@ from echomq.app.schedules.next_run import same_times
 from echomq.app.schedules.schedule_options import Timing
 from echomq.app.worker.declared_schedules.schedule_declarers import Declarer, source_digest
 from echomq.protocol.schedule_records import ScheduleDefinition
-from echomq.protocol.stored_schedules import SchedulePlace, StoredSchedule
+from echomq.protocol.stored_schedules import Origin, SchedulePlace, StoredSchedule
 
-_MAX_JOBS_STORED: Final = 10
+_MAX_JOBS_STORED: Final = 8
 """How many of its app's job names a schedule stores. Each firing reads them, and one that remains is enough."""
 
 
@@ -59,12 +59,12 @@ class Declaration:
         The list is empty unless the schedule is named after the job.
         """
         self._schedule = schedule
+        jobs = tuple(islice(cast("App", mq).jobs, _MAX_JOBS_STORED))
+        self.origin = Origin(source_digest(self.owner), module_of(job.function), jobs)
         self.labels = {
             "app": mq.default_queue,
             "packages": "\n".join(sorted(packages)),
-            "module": module_of(job.function),
-            "jobs": "\n".join(islice(cast("App", mq).jobs, _MAX_JOBS_STORED)),
-            "source": source_digest(self.owner),
+            "origin": msgspec.json.encode(self.origin).decode(),
             "aliases": "\n".join(job.defaults.aliases),
             "formerly": msgspec.json.encode(self.formerly).decode() if formerly else "",
         }
@@ -103,8 +103,8 @@ class Declaration:
 
         0.12 doesn't store the digest of the source files, but has it in the heartbeats of `declarers`.
         """
-        sources = (stored.text("source"), *(worker.schedules[stored.place.name] for worker in declarers))
-        return self.labels["source"] in sources and not (self.succeeds(stored) or self.precedes(stored))
+        sources = (stored.origin.source, *(worker.schedules[stored.place.name] for worker in declarers))
+        return self.origin.source in sources and not (self.succeeds(stored) or self.precedes(stored))
 
     def has_job_of(self, stored: StoredSchedule) -> bool:
         """Whether an earlier or later version of this job declared `stored`."""

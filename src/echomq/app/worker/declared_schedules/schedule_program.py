@@ -34,7 +34,7 @@ class Program:
         if job_in(stored) in self._jobs:
             return True
         # The job is deleted, or in a module that this worker doesn't import, or of another program called `tasks`.
-        return not self._jobs.isdisjoint(stored.text("jobs").split("\n")) and self._has_all_of(stored.text("module"))
+        return not self._jobs.isdisjoint(stored.origin.jobs) and self._has_all_of(stored.origin.module)
 
     def _has_all_of(self, module: str) -> bool:
         """Whether a module is imported, or no longer exists. Finding that out imports nothing."""
