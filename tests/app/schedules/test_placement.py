@@ -130,6 +130,20 @@ async def test_schedule_that_waits_for_its_run_counts_its_interval_from_the_move
     assert 3_600 <= ((await new.aregister()).next_run - last_run).total_seconds() < 3_900
 
 
+async def test_run_that_waits_for_the_previous_one_stays_due(deploy):
+    old, new = (deploy(queue).cron("* * * * * *", name="often", overlap="wait") for queue in ("old", "new"))
+
+    async def waits():
+        return (await old.ainfo()).waits_for
+
+    await old.aregister()
+    async with Pump(old.mq.connection_factory(), "old"):
+        await until(waits)
+    before = (await old.ainfo()).next_slot
+    await new.aregister()
+    assert (await new.ainfo()).next_slot == before
+
+
 @KINDS
 async def test_overdue_run_happens_once_at_whatever_step_the_workers_fire(deploy, server, timing):
     old, new = deploy("old"), deploy("new")
@@ -152,13 +166,15 @@ async def test_overdue_run_happens_once_at_whatever_step_the_workers_fire(deploy
                 break
 
 
+@pytest.mark.parametrize("paused", [False, True])
 @KINDS
-def test_move_that_is_killed_at_any_step_is_completed_by_either_version(deploy, timing):
+def test_move_that_is_killed_at_any_step_is_completed_by_either_version(deploy, timing, paused):
     old, new = deploy("old"), deploy("new")
     for then in (old, new):
         for taken in count():
             (first := hourly(old, first_in=600, **timing)).register()
-            first.pause()
+            if paused:
+                first.pause()
             before = state(first)
             done = sum(islice(steps(hourly(new, **timing)), taken))
             (last := hourly(then, **timing)).register()
@@ -225,6 +241,13 @@ def test_schedule_that_is_already_in_two_queues_stays_in_both(deploy):
     hourly(deploy("new", queues=[])).register()
     hourly(job := deploy("new")).register()
     assert queues_of(job) == ["new", "old"]
+
+
+def test_moved_schedule_is_looked_for_only_where_it_came_from(deploy):
+    job = deploy("new", queues=["old", "third"])
+    hourly(deploy("old")).register(), hourly(job).register()
+    hourly(deploy("third", queues=[])).register(), hourly(job).register()
+    assert queues_of(job) == ["new", "third"]
 
 
 def test_only_a_new_or_moved_schedule_is_looked_for_in_other_queues(deploy):

@@ -9,7 +9,7 @@ For the schedules that are declared in code, see `app/worker/declared_schedules/
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
@@ -53,9 +53,9 @@ class Placement:
             return {} if stored == wanted else {"placed_from": wanted}
         if own.entry and not stored:
             return {}
-        found = yield from self.elsewhere(stored.split() if own.entry else None)
+        found = yield from self.elsewhere(stored.split())
         self._origins = self._origins.union(found, stored.split())
-        fields = {"placed_from": " ".join(sorted(self._origins))} if self._origins and not own.entry else {}
+        fields = {} if own.entry else {"placed_from": " ".join(sorted(self._origins))}
         old = next(filter(None, found.values()), None)
         if old is None:
             return fields
@@ -67,8 +67,11 @@ class Placement:
             log.info("moved the schedule %s to queue %s, where its job is", old.place, self.place.queue)
         return None
 
-    def elsewhere(self, among: Iterable[str] | None = None) -> Plan[_Found]:
-        """Return the schedule from each of the app's other queues that has it, or None if that is uncertain."""
+    def elsewhere(self, among: Collection[str] = ()) -> Plan[_Found]:
+        """Return the schedule from each of the app's other queues that has it, or None if that is uncertain.
+
+        If `among` has any queues, only those are searched.
+        """
         queues = [queue for queue in self.mq.scope()[1] if queue != self.place.queue and queue in (among or (queue,))]
         checks = [_exists(queue, self.place.name) for queue in queues]
         found: _Found = {}

@@ -99,6 +99,13 @@ def test_deleted_schedule_rests_once_the_old_workers_have_stopped_and_keeps_its_
     assert [(each.next_run, each.runs) for each in old_code.schedules()] == [(before.next_run, 7)]
 
 
+def test_schedule_that_has_moved_before_rests_when_it_is_deleted(site):
+    site.begin_with(site.version("a"))
+    start(site.version("b"))
+    start(site.version("b", []))
+    assert site.firing() == {}
+
+
 def test_resting_schedule_is_not_stopped_again(site, caplog):
     caplog.set_level("INFO")
     site.begin_with(site.version("a"))
