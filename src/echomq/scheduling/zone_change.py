@@ -35,7 +35,7 @@ def in_new_zone(old: ScheduleRecord, new: ScheduleDefinition, now_ms: int) -> Sc
     except InvalidInputError:  # this host cannot read the old definition
         return None
     # In an hour that a clock change repeats, the last run can have the later time of day.
-    wall = max(at + offset_at(old_zone, at) for at in (reached_ms // 1_000, min(last_ms, reached_ms) // 1_000))
+    wall = max(at + offset_at(old_zone, at) for at in (reached_ms // 1_000, last_ms // 1_000))
     if len({second // 3_600 for line in parsed_lines(new.line) for second in line.times_on(wall // DAY)}) == 24:
         return None
     definition, reached_ms = replace(before, line=new.line, tz=new.tz), instant_of(new_zone, wall + 1) * 1_000 - 1

@@ -231,3 +231,11 @@ def test_declared_schedule_fails_the_check_unless_a_live_worker_will_stop_it(
         if not is_first:
             declare()
         assert health().code == code
+
+
+def test_registered_schedule_fails_the_check_although_it_was_once_declared(server, queue, register, serving, health):
+    with serving(), EchoMQ(server.url, default_queue=queue) as canary:
+        canary.job(name="new", schedule=Every(days=1, first_in=YEAR, name="customer:1"))(lambda: None)
+        burst(canary)
+        register("customer:1", overlap="skip")
+        assert health().code == 3
