@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 PAUSE, DEPLOY, REGISTER, RESUME, CHECK = steps("deploying.md#changing-code-while-jobs-wait")
 
 
-def test_lane_keeps_its_order_and_the_schedule_runs_in_the_new_queue_alone(server, caplog):
+def test_lane_keeps_its_order_and_the_schedule_runs_in_the_new_queue_alone(server):
     ran = []
 
     def deploy(queue, numbers, **settings):
@@ -27,7 +27,7 @@ def test_lane_keeps_its_order_and_the_schedule_runs_in_the_new_queue_alone(serve
         return mq
 
     def take(step):
-        commands = commands_in(step, OLD="old", NEW="new", NAME="hourly")
+        commands = commands_in(step, OLD="old", NEW="new")
         results = [cli(*command, "--json", ECHOMQ_URL=server.url) for command in commands]
         assert [result.returncode for result in results] == [0] * len(commands), results
         return [json.loads(result.stdout) for result in results]
@@ -41,9 +41,8 @@ def test_lane_keeps_its_order_and_the_schedule_runs_in_the_new_queue_alone(serve
     take(PAUSE)
     assert "`EchoMQ(queues=[...])`" in DEPLOY
     with deploy("new", range(20, 40), queues=["old"]) as mq:
-        assert "runs twice" in caplog.text
-        assert left_in_old_queue() == (20, 1)
-        take(REGISTER)
+        assert "`register()` again" in REGISTER
+        assert left_in_old_queue() == (20, 0)
         burst(mq)
         assert ran == list(range(20))
         take(RESUME)
