@@ -13,7 +13,7 @@ from typing import Any
 
 from echomq import EchoMQ, Worker
 from echomq.app.worker import worker
-from echomq.app.worker.declared_schedules import schedule_handover, schedule_sync
+from echomq.app.worker.declared_schedules import schedule_declarations
 from echomq.errors import EchoMQError, EnqueueManyError
 from support.faults.simulation import scheduler
 from support.faults.simulation.scheduler import Process
@@ -83,7 +83,7 @@ class Fleet:
         self._clients: dict[str, Process] = {}
         self._numbers = itertools.count(1)
         # Workers tell releases apart by their source files, which are the same here.
-        schedule_handover.source_digest = schedule_sync.source_digest = lambda _: str(self._own_release().number)
+        schedule_declarations.source_digest = lambda _: str(self._own_release().number)
         # No module holds these apps, and searching all modules for one would take much of a run's time.
         worker.address_of = lambda _: None
 
