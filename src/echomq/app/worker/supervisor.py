@@ -480,6 +480,7 @@ def run_supervised(
         limit_exit(listener.grace_s + MARGIN_S, code)
         return code
     ignore_stop_signals()  # so that a signal can't interrupt the `atexit` functions
+    listener.forget_worker()
     return 0
 
 
@@ -491,6 +492,12 @@ class _SupervisorListener(threading.Thread):
         self._link = link
         self.grace_s = min(nonnegative_ms("grace", grace) / 1_000, _MAX_GRACE_S)
         self.worker: Worker | None = None
+        self._has_served = False
+
+    def forget_worker(self) -> None:
+        """Drop the worker that has ended. Python doesn't flush the open files of an app that this thread refers to."""
+        self._has_served = True
+        self.worker = None
 
     def run(self) -> None:
         while True:
@@ -498,19 +505,20 @@ class _SupervisorListener(threading.Thread):
                 kind, *grace_s = self._link.receive()
             except LinkClosedError:
                 break
-            if grace_s and self.worker is not None:
-                self.worker.internal_limit_grace(*grace_s)
-            self._stop_worker(at_once=kind == "now")
+            self._stop_worker(*grace_s, at_once=kind == "now")
         self._stop_worker(at_once=False)
         threading.Event().wait(self.grace_s + MARGIN_S)
         self._stop_worker(at_once=True)
         threading.Event().wait(_OVERDUE_S)
         os._exit(1)
 
-    def _stop_worker(self, *, at_once: bool) -> None:
-        if self.worker is not None and self.worker.stop_soon(at_once=at_once):
-            return
-        if self.worker is None or not self.worker.consumers:
+    def _stop_worker(self, grace_s: float | None = None, *, at_once: bool) -> None:
+        if (worker := self.worker) is not None:
+            if grace_s is not None:
+                worker.internal_limit_grace(grace_s)
+            if worker.stop_soon(at_once=at_once):
+                return
+        if not (self._has_served or (worker is not None and worker.consumers)):
             os._exit(0)  # no job is active yet
         if at_once:
             log.warning(

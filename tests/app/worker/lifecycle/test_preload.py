@@ -131,6 +131,8 @@ def test_files_opened_at_import_work_in_forks_and_buffered_text_is_written_once(
 ) -> None:
     monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
     more = """
+import threading
+
 print("buffered")
 files = [open(here / "shared", "a") for _ in range(40)]
 unclosed = open(here / "unclosed", "a")
@@ -139,6 +141,8 @@ unclosed = open(here / "unclosed", "a")
 def write() -> None:
     if len((here / "started").read_text().splitlines()) == 1:
         unclosed.write("by the worker")
+        # A thread that is still ending at the exit would keep Python from flushing the file.
+        atexit.register(lambda: [thread.join() for thread in threading.enumerate() if thread.daemon])
     for file in files:
         file.write("x")
         file.close()  # the worker then reuses these descriptors for its links

@@ -276,7 +276,8 @@ class SecondSignal:
         self._reader, self._writer = unpatched_socketpair()
         self._writer.setblocking(False)
         self._loop_fd = signal.set_wakeup_fd(self._writer.fileno(), warn_on_full_buffer=False)
-        threading.Thread(target=self._watch, name="echomq signals", daemon=True).start()
+        self._thread = threading.Thread(target=self._watch, name="echomq signals", daemon=True)
+        self._thread.start()
 
     def acknowledge(self) -> None:
         """Report that the loop has handled a signal."""
@@ -287,6 +288,8 @@ class SecondSignal:
         if current_fd != self._writer.fileno():
             signal.set_wakeup_fd(current_fd)  # other code has set a different wakeup fd, so keep that one
         self._send(_CLOSED)
+        # The thread refers to the app. If it were alive at the exit, Python would not flush the app's open files.
+        self._thread.join(CLEANUP_TIMEOUT_S)
 
     def _send(self, byte: int) -> None:
         with suppress(OSError):
