@@ -349,6 +349,20 @@ def test_first_in_brings_only_the_first_run_forward_and_never_puts_it_off(rig: R
     assert (register(0).verdict, rig.fire(1)) == (Registration.UNCHANGED, 0)
 
 
+def test_shorter_first_in_brings_the_first_run_of_a_paused_schedule_forward(rig: Rig) -> None:
+    rig.send.every(days=1, name="n", first_in=timedelta(days=300), paused=True).register()
+    schedule = rig.send.every(days=1, name="n", first_in=3_600)
+    assert schedule.register().next_run is None
+    schedule.resume()
+    assert (rig.fire(0.5), rig.fire(0.6)) == (0, 1)
+
+
+def test_shorter_first_in_that_passes_the_new_end_gives_no_run(rig: Rig) -> None:
+    rig.send.every(days=1, name="n", first_in=timedelta(days=300)).register()
+    schedule = rig.send.every(days=1, name="n", first_in=7_200, end=rig.began + timedelta(hours=1))
+    assert (schedule.register().next_run, rig.fire(3)) == (None, 0)
+
+
 def test_first_in_that_is_a_moment_shorter_changes_nothing(rig: Rig) -> None:
     rig.send.every(days=1, name="n", first_in=3_600).register()
     assert rig.send.every(days=1, name="n", first_in=3_599.5).register().verdict is Registration.UNCHANGED

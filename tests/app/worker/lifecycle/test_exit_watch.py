@@ -84,3 +84,23 @@ def test_supervised_worker_that_fails_to_start_exits_despite_a_thread(start, tmp
     assert worker.wait() == 1
     assert "ZeroDivisionError" in worker.log
     wait_until(lambda: noted(tmp_path / "exited"), what="the atexit function")
+
+
+def test_supervised_worker_that_has_ended_leaves_its_atexit_functions_only_at_a_second_signal(start, mq, tmp_path):
+    mq.remote("work").enqueue()
+    statement = "atexit.register(linger); atexit.register(note, 'exiting', 0)"
+    worker = start("--max-jobs=9", "--grace=600", "--burst", more=job_that(statement))
+    wait_until((tmp_path / "exiting").exists)
+    worker.signal(signal.SIGTERM)
+    worker.signal(signal.SIGINT)
+    worker.wait_for_log("is exiting without waiting for its atexit functions")
+    assert worker.wait() == 0
+
+
+def test_supervised_worker_exits_at_the_first_signal_while_it_imports_the_app(start, tmp_path):
+    hang = "if 'ECHOMQ_PROCESS' in os.environ:\n    note('importing', 0)\n    linger()\n"
+    worker = start("--max-jobs=9", "--grace=600", more=job_that("pass") + hang)
+    wait_until((tmp_path / "importing").exists)
+    worker.signal(signal.SIGTERM)
+    assert worker.wait() == 0
+    assert not noted(tmp_path / "lingered")
