@@ -27,6 +27,12 @@ def by_table(attempts: int) -> timedelta:
         (2, Exponential(timedelta(seconds=90), timedelta(minutes=5)), "(timedelta(seconds=90), timedelta(minutes=5))<"),
         (9, [0.5, 60], "max_attempts=9, backoff=[0.5, 60]<"),
         (3, by_table, "max_attempts=3, backoff=by_table<"),
+        (3, Jitter(by_table), "backoff=Jitter(by_table)<"),
+        (200, lambda n: timedelta(seconds=n), "Gives up after 5h 31m<"),
+        (10_001, lambda n: timedelta(seconds=n > 5), "Gives up after 2h 46m<"),
+        (10_002, lambda n: timedelta(seconds=n > 5), "Gives up after about 2h 46m<"),
+        (100, None, "Show the attempts as"),
+        (101, None, "Show the first 100 attempts as"),
         (4, by_table, "The backoff function raised IndexError"),
     ],
 )

@@ -41,7 +41,7 @@ async def test_jobs_waiting_for_a_signal_can_be_listed_and_cancelled_without_aff
             await page.get_by_role("button", name="Cancel all").click()
             await expect(page.locator("dl")).to_contain_text(f"signal:{NAME}")
             await page.get_by_role("button", name="Cancel 2 jobs").click()
-            await expect(page.get_by_text("Cancelled 2 jobs.")).to_be_visible()
+            await expect(page.get_by_text("Cancelled 2 jobs in default.")).to_be_visible()
     assert [(await job.ainfo()).state for job in jobs] == ["dead", "dead", "scheduled", "scheduled"]
 
 
@@ -65,6 +65,6 @@ async def test_job_is_found_by_own_id_and_signalling_it_requires_write_access(mq
             assert await check_looks(page) == []
             await page.get_by_label("Value, as JSON").fill(VALUE)
             await page.get_by_role("button", name="Send the signal").click()
-            await expect(page.get_by_text("Sent the signal to the job.")).to_be_visible()
+            await expect(page.get_by_text(f"Sent the signal {NAME} to the job")).to_be_visible()
             assert "&lt;i&gt;4111" not in await page.content()
     assert await asyncio.to_thread(result_of, mq, job) == PAYMENT

@@ -72,27 +72,9 @@ def test_run_selected_now_keeps_a_wait_that_its_row_did_not_show(mq, queue, was_
         orders.recover(job)
     due = job.info().due
     question = page.press("Run selected now", job=page.boxes)
-    assert "ends a sleep" not in question.text
-    question.press("Run 1 job now")
+    assert (question.buttons, "because it has begun another wait" in question.text) == ([], True)
+    post(mq, "act?do=promote", job=page.boxes)
     assert job.info().due == due
-
-
-def test_post_without_attempts_ends_any_wait(mq, queue):
-    orders = Orders(mq)
-    first, second = orders.retrying("by key", "by count")
-    orders.recover(first, second)
-    assert "For 1 job, this ends" in post(mq, "ask?do=promote", job=[f"scheduled {queue} {first.id}"]).text
-    post(mq, "act?do=promote", job=[f"scheduled {queue} {first.id}"])
-    burst(mq)
-    post(mq, "act?do=promote&state=scheduled", count=["1"], newest=[second.id])
-    burst(mq)
-    assert orders.timed_out == ["by key", "by count"]
-
-
-def test_key_without_attempts_for_a_running_job_is_accepted(mq, queue):
-    job = mq.job(name="send")(lambda: None).enqueue()
-    mq.run(jobs.claim(queue))
-    assert "Nothing changed" in post(mq, "act?do=promote", job=[f"active {queue} {job.id}"]).text
 
 
 def test_action_on_all_matches_keeps_to_the_chosen_queue(mq, queue):
@@ -106,10 +88,10 @@ def test_action_on_all_matches_keeps_to_the_chosen_queue(mq, queue):
 
 def test_job_that_is_listed_in_two_forms_is_changed_once(mq, queue):
     key = f"dead {queue} {dead(mq, 'boom')}"
-    assert "Retry 1 job?" in post(mq, "ask?do=retry", job=[key, f"{key} 1"]).text
+    assert "Retry 1 job?" in post(mq, "ask?do=retry", job=[f"{key} 0", f"{key} 1"]).text
 
 
-@pytest.mark.parametrize("ending", [" x", " 1 2", " "])
+@pytest.mark.parametrize("ending", [" x", " 1 2", ""])
 def test_malformed_number_of_attempts_is_refused(mq, queue, ending):
     page = post(mq, "act?do=retry", job=[f"dead {queue} {dead(mq, 'boom')}{ending}"])
     assert (page.status, "number of attempts" in page.text) == (400, True)
@@ -187,13 +169,6 @@ def test_answer_to_retry_all_skips_a_flow_whose_job_was_cancelled_during_the_que
     assert sibling.state() is State.DEAD
 
 
-def test_retry_of_one_job_whose_child_was_deleted_names_that_child(mq):
-    step = mq.job(name="step")(lambda: None)
-    parent, child = flow(step.s(), [step.s()]).enqueue()
-    child.remove()
-    assert f"{child.id} is a deleted child" in show(mq, f"job?id={parent.id}").press("Retry").press("Retry 1 job").text
-
-
 def test_second_button_retries_withdrawn_work_too(mq):
     scene = DeadJobs(mq)
     show(mq, "jobs?state=dead").press("Retry all").press("Retry all 10")
@@ -208,7 +183,7 @@ def test_question_about_only_withdrawn_work_has_one_button(mq):
 
 def test_tab_failed_lists_and_retries_no_withdrawn_work(mq):
     scene, page = DeadJobs(mq), show(mq, "jobs").press("Failed")
-    assert (len(page.boxes), "except those that were cancelled" in page.text) == (6, True)
+    assert (len(page.boxes), "except those that died of a cancel" in page.text) == (6, True)
     assert "Dead 10Failed" in page.text
     assert "except those" not in show(mq, "jobs?state=dead").text
     question = page.press("Retry all")
@@ -219,7 +194,7 @@ def test_tab_failed_lists_and_retries_no_withdrawn_work(mq):
 
 
 def test_failures_page_says_that_it_counts_cancelled_jobs_without_listing_them(mq):
-    note = "Cancelled jobs count as dead"
+    note = "Cancelled jobs and flows count as dead"
     failed = dead(mq, "boom")
     assert note not in show(mq, "failures").text
     for narrowed in ("error=other", "since=1ms", "until=1h"):

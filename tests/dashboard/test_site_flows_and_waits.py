@@ -59,7 +59,7 @@ def test_confirmation_for_resending_jobs_counts_the_parents_that_cannot_be_resen
     burst(mq)
     question = show(mq, "jobs?state=completed").press("Send all again")
     assert "1 job cannot be sent again, because" in question.text
-    assert "Sent 2 jobs again." in question.press("Send 3 jobs again").text
+    assert "Sent 2 jobs again in" in question.press("Send 2 jobs again").text
 
 
 @pytest.mark.parametrize("wait", ["signal", "gather"])

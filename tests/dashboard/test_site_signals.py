@@ -28,14 +28,25 @@ def test_invalid_signal_value_can_be_corrected_and_values_are_not_logged(mq, cap
     caplog.set_level(logging.INFO, "echomq.dashboard")
     (job,) = orders(mq, "signal")
     wrong = post(mq, job).press("Send the signal", json=['{"card": "<i>4111</i>"}'])
-    assert (wrong.status, "Nothing was sent" in wrong.text, "i" in wrong.names) == (400, True, False)
+    assert (wrong.status, "The value must be" in wrong.text, "i" in wrong.names) == (400, True, False)
     assert "<i>4111</i>" in wrong.text
     assert not any("4111" in url for _, url, _ in wrong.controls)
-    assert "Sent the signal to the job" in wrong.press("Send the signal", json=[VALUE]).text
+    assert f"Sent the signal {NAME} to the job {job.id}" in wrong.press("Send the signal", json=[VALUE]).text
     again = wrong.press("Send the signal", json=[VALUE])
     assert (again.status, "has already received that signal" in again.text) == (400, True)
     assert ("ran the action signal" in caplog.text, "<i>4111" in caplog.text) == (True, False)
     assert result_of(mq, job) == PAYMENT
+
+
+def test_signal_is_refused_if_the_job_was_cancelled_while_its_form_was_open(mq):
+    (job,) = orders(mq, "signal")
+    form = show(mq, f"job?id={job.id}").press("Send the signal")
+    job.cancel()
+    refusal = form.press("Send the signal", json=[VALUE])
+    assert (refusal.message, "it is dead, so retry it first" in refusal.text) == ("", True)
+    assert refusal.press("Go back").address == f"/q/job?id={job.id}"
+    job.retry()
+    assert job.info().waits_for == f"signal:{NAME}"
 
 
 def test_signal_is_refused_without_write_access_or_codec_or_with_its_value_in_the_url(mq, server):

@@ -55,6 +55,7 @@ def test_key_names_match_the_protocol() -> None:
         k.flow_backup("a"): "flow:backup:a",
         k.upkeep("a"): "upkeep:a",
         k.job_history("a"): "history:a",
+        k.backfills("a"): "backfills:a",
     }
     assert all(key == "emq:{mail}:" + name for key, name in spelt.items())
 

@@ -25,6 +25,7 @@ IN_BROWSER = [
 ]
 """The `pytestmark` of a file in tests/dashboard that uses `browsing`."""
 
+REFRESHED = "new Promise((done) => document.addEventListener('refreshed', () => done(), { once: true }))"
 PHONE = {"width": 380, "height": 800}
 OVERFLOW = """async () => {
     for (let frames = 0; frames < 3; frames++) await new Promise(requestAnimationFrame)
@@ -49,7 +50,10 @@ def shared_browser() -> Iterator[asyncio.Runner]:
     with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
         driver = runner.run(playwright.async_playwright().start())
         try:
-            launch = driver.chromium.launch(executable_path=CHROMIUM, args=["--disable-gpu", "--disable-quic"])
+            if firefox := os.environ.get("ECHOMQ_TEST_FIREFOX"):
+                launch = driver.firefox.launch(channel="moz-firefox", executable_path=firefox)
+            else:
+                launch = driver.chromium.launch(executable_path=CHROMIUM, args=["--disable-gpu", "--disable-quic"])
             _browsers.append(runner.run(launch))
             yield runner
             runner.run(_browsers.pop().close())
@@ -59,7 +63,10 @@ def shared_browser() -> Iterator[asyncio.Runner]:
 
 @asynccontextmanager
 async def browsing(url: str, **options: Any) -> AsyncIterator[Any]:
-    """Open a page in a fresh profile. A script error, a missing file or a CSP violation fails the test."""
+    """Open a page in a fresh profile. A script error, a missing file or a CSP violation fails the test.
+
+    The status 400 does not, because a form with a wrong value has it.
+    """
     complaints: list[str] = []
     usual = {"viewport": {"width": 1280, "height": 760}, "reduced_motion": "reduce", "timezone_id": "UTC"}
     page = await _browsers[-1].new_page(base_url=url, **usual | options)
@@ -70,7 +77,7 @@ async def browsing(url: str, **options: Any) -> AsyncIterator[Any]:
         yield page
     finally:
         await page.context.close()
-        assert not complaints, complaints
+        assert not [text for text in complaints if "status of 400" not in text]
 
 
 async def check_looks(page) -> list[str]:

@@ -13,29 +13,40 @@ from echomq.dashboard.site import Site
 
 
 class Seen(HTMLParser):
-    """A page after any redirect, with its text, links and buttons."""
+    """A page after any redirect, with its text, links and buttons. `address` is what a reload would fetch."""
 
     def __init__(self, site: Site, url: str, form: Any = None, *, may_write: bool = True) -> None:
         super().__init__()
-        self.site, self.text, self.target = site, "", ""
+        self.site, self.text, self.target, self.message = site, "", "", ""
         self.names: set[str] = set()
         self.hidden: dict[str, list[str]] = {}
+        self.fields: dict[str, list[str]] = {}
+        """The texts in the page's visible fields."""
+        self.focus = ""
+        """The name of the field, or the text of the button or link, that has the focus."""
         self.boxes: list[str] = []
         self.controls: list[list[str]] = []
         self.button_fields: dict[int, dict[str, list[str]]] = {}
-        self.inside = False
+        self.inside, self._area, self._focused = False, "", None
         while url:
             assert url.startswith("/q/")
             path, _, query = url[2:].partition("#")[0].partition("?")
-            method = "GET" if form is None else "POST"
-            answer = site.respond(Request(method, path, parse_qs(query), form or {}, "/q", may_write, "ada"))
+            self.address, self.method = url, "GET" if form is None else "POST"
+            request = Request(
+                self.method, path, parse_qs(query), form or {}, "/q", may_write, "ada", None, self.message
+            )
+            answer = site.respond(request)
             self.status, self.source = answer.status, answer.body.decode()
-            url, form = answer.location or "", None
+            url, form, self.message = answer.location or "", None, answer.message or self.message
         self.feed(self.source)
+        if self._focused is not None:
+            self.focus = self.controls[self._focused][2]
 
     def handle_starttag(self, tag: str, attrs: Any) -> None:
         given = dict(attrs)
         self.names |= {tag, *given}
+        if "autofocus" in given and not self.focus and self._focused is None:
+            self.focus, self._focused = ("", len(self.controls)) if tag in ("a", "button") else (given["name"], None)
         if tag == "form":
             self.target = given.get("action", "")
         elif tag in ("a", "button"):
@@ -48,20 +59,31 @@ class Seen(HTMLParser):
             self.hidden.setdefault(given["name"], []).append(given["value"])
         elif given.get("type") == "checkbox" and given.get("name") == "job":
             self.boxes.append(given["value"])
+        elif tag == "textarea" or (tag == "input" and "type" not in given):
+            self.fields[given["name"]] = [given.get("value", "")]
+            self._area = given["name"] if tag == "textarea" else ""
 
     def handle_endtag(self, tag: str) -> None:
         self.inside &= tag not in ("a", "button")
+        self._area = ""
 
     def handle_data(self, data: str) -> None:
         self.text += data
+        if self._area:
+            self.fields[self._area][0] += data
         if self.inside:
             self.controls[-1][2] += data
+
+    @property
+    def buttons(self) -> list[str]:
+        return [text for tag, _, text in self.controls if tag == "button"]
 
     def press(self, text: str, **form: list[str]) -> Seen:
         found = [each for each in self.controls if each[2] == text]
         assert found, self.text
         own_field = self.button_fields[self.controls.index(found[0])]
-        return Seen(self.site, found[0][1], None if found[0][0] == "a" else self.hidden | own_field | form)
+        typed = self.fields if 'class="question' in self.source else {}
+        return Seen(self.site, found[0][1], None if found[0][0] == "a" else self.hidden | typed | own_field | form)
 
 
 def show(mq: EchoMQ, path: str, **options: Any) -> Seen:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import cache
 from importlib.resources import files
 from typing import Final
-from urllib.parse import parse_qs
+from urllib.parse import parse_qs, quote, quote_plus, unquote_plus
 
 from echomq.app.echomq import EchoMQ
 from echomq.dashboard.page_context import Mask
@@ -33,6 +33,8 @@ _HEADERS: Final = {
 }
 _TYPES: Final = {"css": "text/css; charset=utf-8", "js": "text/javascript; charset=utf-8", "svg": "image/svg+xml"}
 _PLAIN_PREFIX: Final = re.compile(r"(/[\w~-][\w.~-]*)+", re.ASCII)
+_MESSAGE: Final = re.compile(r"(?:^|; )echomq-message=([^;]*)")
+"""The cookie that carries an action's report to the next page, in any process. That page deletes it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +129,10 @@ class AccessControl:
         path = path.rstrip("/")
         if method != "POST" and path in _static_files():
             return _static(path, visitor.headers)
+        # Only a navigation asks for HTML, so the refresh of another page does not use up the message.
+        message = "text/html" in visitor.headers.get("accept", "") and _MESSAGE.search(
+            visitor.headers.get("cookie", "")
+        )
         request = Request(
             method="POST" if method == "POST" else "GET",
             path=path or "/",
@@ -136,9 +142,16 @@ class AccessControl:
             may_write=access == "write",
             who=name_in_log(visitor),
             admin_url=admin_url,
+            message=unquote_plus(message[1]) if message else "",
         )
         page = self._site.respond(request)
-        return _answer(page.status, page.body, page.content_type, {"Location": page.location} if page.location else {})
+        headers = {"Location": page.location} if page.location else {}
+        if page.message is not None:
+            scope = f"Path={quote(request.prefix) or '/'}; Max-Age={60 if page.message else 0}"
+            headers["Set-Cookie"] = (
+                f"echomq-message={quote_plus(page.message, errors='replace')}; {scope}; HttpOnly; SameSite=Strict"
+            )
+        return _answer(page.status, page.body, page.content_type, headers)
 
 
 def below(prefix: str, path: str) -> str:

@@ -52,7 +52,8 @@ def _edge(child: tuple[int, int], parent: tuple[int, int]) -> Html:
 def _box(visit: Visit, part: FlowPart, job_id: str) -> Html:
     job = part.job
     if job is None:
-        url = visit.url("job", id=part.example) if part.example else visit.url("jobs", parent=part.parent)
+        state = None if part.dead or part.unfinished else "completed"
+        url = visit.url("job", id=part.example) if part.example else visit.url("jobs", parent=part.parent, state=state)
         style, title, inside = "count", part.words, _count(part)
     else:
         url, name = visit.url("job", queue=job.queue, id=job.id), short(job.name or job.id)

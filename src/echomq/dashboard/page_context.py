@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Hashable, Sequence
-from contextlib import nullcontext, suppress
+from collections.abc import Callable, Generator, Hashable, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import quote, urlencode
@@ -15,6 +15,7 @@ from echomq.app.inspect.server_state import ServerProblem, server_problems
 from echomq.dashboard.markup import Html
 from echomq.dashboard.read_cache import MANY_QUEUES, Readings, StillReadingError
 from echomq.dashboard.request_response import Request
+from echomq.identity.text import cut
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one
@@ -43,6 +44,25 @@ _SEARCH_WAIT_S: Final = 0.03
 """How long a page waits for a search, measured from when the page requests it."""
 _PING_TIMEOUT_S: Final = 1.0
 """How long an action waits for the server to respond to a connectivity check."""
+_EXACT: Final = ("name", "signal")
+"""The parameters that keep the spaces at their ends, because links and buttons pass stored names in them."""
+
+
+class FieldError(InvalidInputError):
+    """The value in the form's field `name` is wrong."""
+
+    def __init__(self, name: str, message: str) -> None:
+        super().__init__(message)
+        self.name = name
+
+
+@contextmanager
+def errors_of_field(name: str) -> Generator[None]:
+    """Turn the block's `InvalidInputError` into a `FieldError`."""
+    try:
+        yield
+    except InvalidInputError as error:
+        raise FieldError(name, str(error)) from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,12 +106,20 @@ class Visit:
     """Whether the page uses stale data and must show a warning about it."""
     server_problems: Sequence[ServerProblem] = ()
     """The problems that every page shows above its content."""
+    mistake: FieldError | None = None
+    """Why the submitted form is shown again."""
     _began: float = field(default_factory=time.monotonic)
     _now_ms: int | None = None
 
+    @property
+    def path(self) -> str:
+        """The requested page, such as "jobs"."""
+        return self.request.path.strip("/")
+
     def param(self, name: str, default: str = "") -> str:
-        """Return a parameter from the form or the query string."""
-        return next(iter(self.values(name)), "") or default
+        """Return a parameter from the form or the query string, without the spaces at its ends."""
+        text = next(iter(self.values(name)), "")
+        return (text if name in _EXACT else text.strip()) or default
 
     def values(self, name: str) -> Sequence[str]:
         """Return all values of a repeated field."""
@@ -105,17 +133,27 @@ class Visit:
         return int(text) if text else None
 
     def params(self) -> dict[str, str]:
-        """Return the query parameters, except `did` and `n`, which report the last action."""
-        return {name: self.param(name) for name in self.request.query if name not in ("did", "n", "left")}
+        """Return the query parameters."""
+        return {name: self.param(name) for name in self.request.query}
 
     def here(self, **changes: object) -> str:
         """Return this page's URL with some query parameters changed."""
-        return self.url(self.request.path.strip("/"), **{**self.params(), **changes})
+        return self.url(self.path, **{**self.params(), **changes})
 
     @property
     def queue(self) -> str | None:
         """The full name of the queue in the `queue` parameter, or None. It always has the app's prefix."""
-        return self.mq.queue_name(name) if (name := self.param("queue").strip()) else None
+        with errors_of_field("queue"):
+            return self.own_queue if self.param("queue") else None
+
+    @property
+    def own_queue(self) -> str:
+        """The full name of the queue that an action is for."""
+        return self.mq.queue_name(self.param("queue"))
+
+    def subject(self, kind: str, name: str = "") -> str:
+        """Name what an action is for, as "the lane globex of mail". The default name is the parameter `name`."""
+        return f"the {kind} {cut(name or self.param('name'), 60)} of {cut(self.own_queue, 60)}"
 
     def chosen_queues(self) -> tuple[str, ...]:
         """Return the queue in the `queue` parameter, or all queues if there is no such parameter."""
@@ -244,8 +282,10 @@ class Visit:
 def _shorten_for_url(name: str, value: object) -> object:
     """Shorten an overlong name, as stored by earlier versions of EchoMQ, for use in a URL.
 
-    A lane's name is replaced with its id, so that the link still works.
+    A lane's name is replaced with its id, so that the link still works. So is one with spaces at its ends.
     """
-    if not isinstance(value, str) or len(value) <= MAX_NAME:
+    if not isinstance(value, str):
         return value
-    return lane_id(value) if name == "lane" else listed(value)
+    if name == "lane" and (len(value) > MAX_NAME or value != value.strip()):
+        return lane_id(value)
+    return value if len(value) <= MAX_NAME else listed(value)

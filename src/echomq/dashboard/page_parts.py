@@ -9,6 +9,7 @@ from hashlib import blake2s
 from typing import Final, TypeVar
 from urllib.parse import urlencode
 
+from echomq.app.inspect.changes.actions import FoundJob
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.queues import QueueInfo
 from echomq.dashboard.markup import Html, html, join
@@ -188,32 +189,14 @@ def time_tabs(visit: Visit, here: str) -> Html:
     return tabs("Charts", ((visit.url(path), name, path == here) for path, name in pictures.items()))
 
 
-def field(visit: Visit, name: str, label: str, suggestions: Sequence[str] = (), style: str = "") -> Html:
-    return html(
-        '<label class="{0}"><span>{1}</span><input name="{2}" value="{3}" list="all-{2}"></label>'
-        '<datalist id="all-{2}">{4}</datalist>',
-        style,
-        label,
-        name,
-        visit.param(name),
-        join(html('<option value="{}"></option>', text) for text in suggestions[:200] if len(text) <= 200),
-    )
-
-
-def filter_form(visit: Visit, *fields: Html, keep: Sequence[str] = ()) -> Html:
-    kept = (
-        html('<input type="hidden" name="{}" value="{}">', name, visit.param(name))
-        for name in keep
-        if visit.param(name)
-    )
-    return html(
-        '<form id="filter" class="filter" role="search">{}<button>Filter</button></form>', join([*fields, *kept])
-    )
+def hidden(fields: Iterable[tuple[str, object]]) -> Html:
+    """Render hidden fields from their names and values."""
+    return join(html('<input type="hidden" name="{}" value="{}">', *pair) for pair in fields)
 
 
 def action_url(visit: Visit, path: str, do: str, /, **what: object) -> str:
-    """Return the URL of a confirmation page (`path` is "ask") or an action ("act"), which then returns to this page."""
-    back = f"{visit.request.path.strip('/')}?{urlencode(visit.params(), errors='replace')}"
+    """Return the URL of a question (`path` is "ask") or an action ("act"), which then returns to this page."""
+    back = f"{visit.path}?{urlencode(visit.params(), errors='replace')}"
     return visit.url(path, do=do, **what, back=back)
 
 
@@ -238,7 +221,7 @@ def job_button(visit: Visit, text: str, path: str, do: str, job: JobInfo) -> Htm
     return button(visit, text, job.name, path, do, job=job_key(job))
 
 
-def job_key(job: JobInfo | JobView) -> str:
+def job_key(job: JobInfo | JobView | FoundJob) -> str:
     """Return the string that identifies a job in a form, as the page shows it: its state, queue, id and claims."""
     return f"{job.state.value} {job.queue} {job.id} {job.attempts or 0}"
 

@@ -22,6 +22,8 @@ class Request:
     """The visitor's name, for log messages."""
     admin_url: str | None = None
     """The URL of the admin site that hosts the dashboard, if any."""
+    message: str = ""
+    """The report of the visitor's last action, unless a page has shown it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,3 +34,5 @@ class Response:
     body: bytes = b""
     content_type: str = "text/html; charset=utf-8"
     location: str | None = None
+    message: str | None = None
+    """The report of an action, for the next page to show. An empty text means that this page has shown it."""

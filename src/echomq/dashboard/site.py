@@ -9,17 +9,19 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from echomq.app.echomq import EchoMQ
+from echomq.app.inspect.signal_sending import NotTakenError
 from echomq.dashboard import actions
+from echomq.dashboard.filters import filter_form
 from echomq.dashboard.layout import framed
 from echomq.dashboard.markup import Html, html, join
-from echomq.dashboard.page_context import Mask, Page, Visit
-from echomq.dashboard.page_parts import duration, empty, moment, note, sentence
+from echomq.dashboard.page_context import FieldError, Mask, Page, Visit
+from echomq.dashboard.page_parts import duration, empty, link, moment, note, sentence
 from echomq.dashboard.read_cache import AWAY, Readings, StillReadingError, in_background
 from echomq.dashboard.request_response import Request, Response
 from echomq.dashboard.routes import PAGES
 from echomq.identity.text import counted, cut
 from echomq.identity.times import instant
-from echomq.protocol.errors import EchoMQError, InvalidInputError
+from echomq.protocol.errors import EchoMQError, InvalidInputError, StateError
 
 _SHOW_AGE_AFTER: Final = timedelta(seconds=5)
 
@@ -34,34 +36,38 @@ class Site:
 
     def respond(self, request: Request) -> Response:
         """Render a page, or perform an action and redirect."""
-        visit = Visit(request, self._mq, self._readings, self._mask, self._decode, patient=request.method == "POST")
-        path = request.path.strip("/")
+        visit = Visit(
+            request, self._mq, self._readings, self._mask, self._decode, patient=request.path.strip("/") not in PAGES
+        )
         with self._readings.hurry() if visit.hurried else nullcontext():
-            response = self._respond(visit, path)
-        if visit.late and path in PAGES:
-            self._warm_cache(visit, path)
+            response = self._respond(visit, visit.path)
+        if visit.late and visit.path in PAGES:
+            self._warm_cache(visit, visit.path)
         return response
 
     def _respond(self, visit: Visit, path: str) -> Response:
-        clock = Html()
+        clock, message = Html(), visit.request.message
         try:
             if (page := _refusal(visit.request, path)) is None:
                 if path not in PAGES:
                     visit.check_server()
-                if path == "act" and (page := actions.warning(visit)) is None:
-                    return Response(303, location=actions.act(visit))
+                    if isinstance(answer := actions.respond(visit), Response):
+                        return answer
+                    page = answer
                 clock = html("{}, by the server's clock", moment(instant(visit.now_ms)))
-                page = page or (_page_or_preview(visit, path) if path in PAGES else actions.ask(visit))
+                page = page or _page_or_preview(visit, path)
         except StillReadingError:
             waiting = empty("Still reading from the server. The page will appear when it is ready.")
-            page = Page(path.removesuffix("-info").capitalize() or "Overview", waiting, live=False, placeholder=True)
-        except InvalidInputError as error:
-            page = _problem(400, "Invalid request", error)
+            page = Page(_title(path), waiting, live=False, placeholder=True)
+        except (InvalidInputError, NotTakenError, StateError) as error:
+            back = Html() if path in PAGES else link(actions.return_url(visit), "Go back")
+            page = _problem(400, "Not possible", error, back)
         except AWAY as error:
             page = _problem(503, "No response from the server", error, live=path in PAGES)
         except EchoMQError as error:
             page = _problem(502, "The server refused the request", error, live=path in PAGES)
-        notes, age = actions.said(visit), timedelta(seconds=int(time.monotonic() - visit.read_at))
+        notes = html('<p class="note said typed">{}</p>', message) if message else Html()
+        age = timedelta(seconds=int(time.monotonic() - visit.read_at))
         notes += join(note(sentence(problem.headline), sentence(problem.detail)) for problem in visit.server_problems)
         if (away_since := self._readings.away_since) is not None:
             since = datetime.now(UTC) - timedelta(seconds=time.monotonic() - away_since)
@@ -73,7 +79,8 @@ class Site:
             notes += html('<div id="reading">{}</div>', note("Still reading from the server.", old, bad=False))
         elif page.status == 200 and age >= _SHOW_AGE_AFTER:
             clock += html("; numbers up to {} old", duration(age))
-        return Response(page.status, framed(visit, page, notes, clock).text.encode(errors="backslashreplace"))
+        body = framed(visit, page, notes, clock).text.encode(errors="backslashreplace")
+        return Response(page.status, body, message="" if message and not page.placeholder else None)
 
     def _warm_cache(self, visit: Visit, path: str) -> None:
         """Render the page in the background and discard it, so that the next request finds its data in the cache.
@@ -99,6 +106,9 @@ def _page_or_preview(visit: Visit, path: str) -> Page:
     visit.read_server_problems()
     try:
         return PAGES[path](visit)
+    except FieldError as error:
+        visit.mistake = error
+        return Page(_title(path), filter_form(visit), live=False, status=400)
     except StillReadingError:
         if not visit.hurried:
             raise
@@ -117,10 +127,14 @@ def _refusal(request: Request, path: str) -> Page | None:
         return _problem(404, "Not found", "there is no such page")
     if changes and not request.may_write:
         return _problem(403, "Read-only", "you have read-only access to this dashboard")
-    if request.method not in (("POST",) if changes else ("GET", "HEAD")):
+    if request.method == "POST" and not changes:
         return _problem(405, "Method not allowed", "pages are read with GET, and changes are made with POST")
     return None
 
 
-def _problem(status: int, title: str, why: object, *, live: bool = False) -> Page:
-    return Page(title, empty(sentence(cut(str(why), 600))), live=live, status=status)
+def _title(path: str) -> str:
+    return path.removesuffix("-info").capitalize() or "Overview"
+
+
+def _problem(status: int, title: str, why: object, more: Html | None = None, *, live: bool = False) -> Page:
+    return Page(title, join([empty(sentence(cut(str(why), 600))), more]), live=live, status=status)

@@ -16,6 +16,8 @@ _WRITTEN: Final = re.compile(
     re.ASCII,
 )
 _DAY_LAST: Final = re.compile(r"^(\d.*?) (?:on )?([a-z]+day|tomorrow)$")
+_BESIDE_UTC: Final = re.compile(r" [a-z]\S* \((\d\d:\d\d) utc\)$")
+"""How the dashboard ends a local time: `15:00:00 CET (14:00 UTC)`."""
 _PAST_FORMS: Final = (
     "write a duration such as 12h, or a time such as 18:00, yesterday, 'monday 9:00', '2027-01-04 9:00'"
 )
@@ -26,7 +28,7 @@ _FLAG_FORMS: Final = f"{_FORMS}, and set the time zone with --tz"
 
 def is_span(text: str) -> bool:
     """Whether `text` is a duration, such as `90s` or `1d12h`, rather than a point in time."""
-    return re.fullmatch(r"(?:[0-9.]+(?:ms|[smhdw]))+", text) is not None
+    return re.fullmatch(r"(?:[0-9.]+(?:ms|[smhdw]) ?)+", text) is not None
 
 
 def parse_instant(option: str, text: str, now: datetime, *, day_at: time = time.min, past: bool = False) -> datetime:
@@ -42,6 +44,7 @@ def parse_instant(option: str, text: str, now: datetime, *, day_at: time = time.
         return now.astimezone(UTC)
     if option == "--at" and _SPAN.fullmatch(words):
         raise InvalidInputError(f"{given} is a duration, not a time: use --after 5m for a delay, or {_FLAG_FORMS}")
+    words, *in_utc = _BESIDE_UTC.split(words)
     found = _WRITTEN.fullmatch(_DAY_LAST.sub(r"\2 \1", re.sub(r"\bnoon\b", "12:00", words)))
     if not words or found is None:
         raise InvalidInputError(f"{given} is not a time: {forms}")
@@ -64,6 +67,8 @@ def parse_instant(option: str, text: str, now: datetime, *, day_at: time = time.
         earlier, later = (reading.astimezone(zone).isoformat() for reading in sorted((first, second)))
         why = "occurs twice" if first < second else "does not exist"
         raise InvalidInputError(f"{given} {why} in {zone}, because the clocks change then: write {earlier} or {later}")
+    if in_utc and in_utc[0] != f"{first:%H:%M}":
+        raise InvalidInputError(f"{given} is not a time in {zone}: write the time in UTC, as in '{in_utc[0]} UTC'")
     return first
 
 

@@ -22,7 +22,7 @@ The scripts ignore a longer period in a queue's `meta` hash.
 
 _UNITS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 _PART: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d|w)")
-_DURATION: Final = re.compile(rf"(?:{_PART.pattern})+")
+_DURATION: Final = re.compile(rf"{_PART.pattern}(?: ?{_PART.pattern})*")
 _UNIT_WORD: Final = re.compile(r"(?<![a-z])(msec|millisecond|sec|second|min|minute|hr|hour|day|week)s?(?![a-z])")
 
 
@@ -72,7 +72,7 @@ def local_and_utc(ms: int | None) -> str:
 
 
 def parse_duration(what: str, text: str) -> int:
-    """Parse a duration such as `90s`, `2h` or `1d12h` into milliseconds."""
+    """Parse a duration such as `90s`, `1d12h` or `1h 30m` into milliseconds."""
     if not _DURATION.fullmatch(text):
         raise InvalidInputError(f"{what} {text!r:.100} is not a duration: write it as 500ms, 90s, 15m, 2h, 7d or 1d12h")
     total = sum(float(number) * _UNITS[unit] for number, unit in _PART.findall(text))

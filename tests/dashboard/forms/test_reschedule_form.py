@@ -17,18 +17,18 @@ def mq(server, queue):
         yield mq
 
 
-def test_job_is_moved_to_a_time_in_the_apps_zone_or_by_a_span(mq):
+def test_job_is_moved_to_a_time_in_the_readers_zone_or_by_a_span(mq):
     job = mq.job(name="remind")(lambda: None).after(hours=1).enqueue()
     form = show(mq, f"job?id={job.id}").press("Reschedule")
     wrong = form.press("Reschedule", when=["<i>soon</i>"])
-    assert (wrong.status, "Nothing was changed" in wrong.text, "i" in wrong.names) == (400, True, False)
+    assert (wrong.status, "New time '<i>soon</i>' is not" in wrong.text, "i" in wrong.names) == (400, True, False)
     assert "--tz" not in wrong.text
-    assert "Rescheduled the job" in wrong.press("Reschedule", when=["2040-01-04 9:00"]).text
+    assert "Rescheduled the job" in wrong.press("Reschedule", when=["2040-01-04 1:00"], tz=["Europe/Berlin"]).text
     assert job.info().due == datetime(2040, 1, 4, tzinfo=UTC)
-    form.press("Reschedule", when=["in 2d"])
+    form.press("Reschedule", when=["in 1d 24h"])
     assert abs(job.info().due - datetime.now(UTC) - timedelta(days=2)) < timedelta(hours=1)
     job.cancel()
-    assert "Nothing changed: the job is not delayed" in form.press("Reschedule", when=["2h"]).text
+    assert f"the job {job.id} of {job.queue} is not delayed" in form.press("Reschedule", when=["2h"]).text
 
 
 def test_job_in_a_wait_has_no_button(mq):

@@ -33,6 +33,8 @@ _SAME_START_MS: Final = 5_000
 
 A run's start is reported twice, with its first step and with its end, and either report may arrive late.
 """
+_EARLIER: Final = "earlier attempt"
+"""The name of an attempt from before the job was dead and was retried by hand."""
 _WORDS: Final = {
     "scheduled": "scheduled",
     "children": "waits for its children",
@@ -67,6 +69,8 @@ class _Run:
     end: int = 0
     then: str = "scheduled"
     """The kind of wait that follows the run. `memo` means a sleep, a signal or a gather."""
+    then_words: str = ""
+    """The name of that wait, if it is not the usual one for its kind."""
     name: str = "run"
     worker: str | None = None
     failure: FailedAttempt | None = None
@@ -130,6 +134,9 @@ def _runs(seen: JobDetails, entries: Sequence[Recorded]) -> list[_Run]:
         run = ended(failure.started_ms, failure.failed_ms, failure.worker)
         run.failure, run.name, run.left_out = failure, name, left_out
         run.then = "queued" if is_stall(failure.error, failure.error_class) else "backoff"
+    # The job was dead after its last earlier attempt. Whether it had also died before that is not recorded.
+    for n, run in enumerate(run for run in reversed(runs) if run.name == _EARLIER):
+        run.then_words = "between attempts" if n else "dead, until it was retried"
     if job.state in (State.ACTIVE, State.COMPLETED):
         ended(job.started_ms, job.finished_ms or job.now_ms, job.worker)
     runs.sort(key=lambda run: (run.first_ms, run.end or inf))
@@ -149,7 +156,7 @@ def _names_of_attempts(seen: JobDetails) -> Iterator[tuple[str, int]]:
     missing = seen.job.failures - sum(counts)
     for at, is_counted in enumerate(counts):
         attempt = sum(counts[: at + 1]) + (missing if at else min(missing, 0))
-        name = f"attempt {attempt}" if attempt > 0 else "earlier attempt"
+        name = f"attempt {attempt}" if attempt > 0 else _EARLIER
         yield name if is_counted else "run", max(missing, 0) if at == 1 else 0
 
 
@@ -230,7 +237,7 @@ class _Waits:
         if self._has_run(start, end) or (has_due and start == end):
             return []
         kind = "scheduled" if kind == "memo" else kind
-        return [_span(kind, _WORDS[kind], start, end)]
+        return [_span(kind, (before and before.then_words) or _WORDS[kind], start, end)]
 
     def _waited_for(self, run: _Run, start: int, due: int) -> Recorded | None:
         """Return the memo entry that the job waited for after `run`, if it can be found.

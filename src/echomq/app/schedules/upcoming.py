@@ -93,7 +93,7 @@ def _timeline(part: Part, sharing: int, *, alone: bool) -> Plan[list[Timeline]]:
     queue, most = part.queue.name, MOST_MARKS // sharing
     if part.queue.error:
         return [Timeline(part.queue, (yield discovery.clock(queue)), [])]
-    line = Timeline(part.queue, *(yield from _schedules(queue, part.schedules)))
+    line = Timeline(part.queue, *(yield from _schedules(queue, part.schedules, fires=bool(part.queue.workers))))
     pending = (yield from Search([queue], Query(("pending",))).take(MOST_PENDING)) if alone else []
     found = yield from Search([queue], Query(("scheduled",))).take(most + 1)
     coming = [job for job in found if job.at_ms is not None and job.at_ms <= line.end_ms]
@@ -104,8 +104,11 @@ def _timeline(part: Part, sharing: int, *, alone: bool) -> Plan[list[Timeline]]:
     return [line]
 
 
-def _schedules(queue: str, places: range) -> Plan[tuple[int, list[ComingRuns]]]:
-    """Return the server's time and the schedules, sorted by name, with their runs not yet filled in."""
+def _schedules(queue: str, places: range, *, fires: bool) -> Plan[tuple[int, list[ComingRuns]]]:
+    """Return the server's time and the schedules, sorted by name, with their runs not yet filled in.
+
+    Workers create the runs, so none becomes pending unless the queue has a worker that `fires` its schedules.
+    """
     plain: SchedulePage = yield schedule_view.schedule_page(queue, first=places.start, count=len(places))
     found = [(ScheduleKind.REPEAT, view) for view in plain.recurrences]
     if count := len(places) - len(found):
@@ -115,7 +118,7 @@ def _schedules(queue: str, places: range) -> Plan[tuple[int, list[ComingRuns]]]:
     schedules: list[ComingRuns] = []
     for kind, view in sorted(found, key=lambda pair: pair[1].name):
         info = info_of_view(queue, kind, view, plain.now_ms)
-        schedules.append(ComingRuns(info, view.parsed(), (yield from _most_pending(info))))
+        schedules.append(ComingRuns(info, view.parsed(), (yield from _most_pending(info)) if fires else 0))
     return plain.now_ms, schedules
 
 

@@ -1,1 +1,1 @@
-"""The forms of the dashboard's actions. `dashboard/actions.py` shows and submits them."""
+"""The dashboard's forms. All are made of the fields in `fields.py`; `dashboard/actions.py` shows and submits them."""

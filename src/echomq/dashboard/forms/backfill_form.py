@@ -5,78 +5,71 @@ from __future__ import annotations
 from typing import Final
 
 from echomq.app.schedules.backfill import Backfill, planned, typed_ms
-from echomq.app.schedules.registration import registered
-from echomq.dashboard.markup import Html, html
-from echomq.dashboard.page_context import Visit
-from echomq.dashboard.page_parts import field, moment, note, sentence, short
-from echomq.identity.text import cut
+from echomq.dashboard.forms.fields import Field, reader_time, whole_number, zone_field
+from echomq.dashboard.forms.question import Question, Report
+from echomq.dashboard.markup import html, join
+from echomq.dashboard.page_context import FieldError, Visit, errors_of_field
+from echomq.dashboard.page_parts import hidden, moment, short
+from echomq.identity.text import counted
 from echomq.identity.times import utc_datetime
-from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.replies import Admission
 from echomq.protocol.schedule_store import ScheduleStore
-from echomq.scheduling.time_zones import zone
 
-ACTION: Final = "backfill-schedule"
-FIELDS: Final = ("from", "to", "at_once")
+_FROM: Final = Field("from", "From", ", such as 2026-03-01, monday 9:00 or 7d")
+_UNTIL: Final = Field("to", "Until", " (exclusive; now by default)", ("now", "today"))
+_AT_ONCE: Final = Field("at_once", "Jobs at once", " (1 by default; only if the schedule has no lane)")
 
 
-def form(visit: Visit, mistake: InvalidInputError | None = None) -> Html:
-    """Return the form's fields, preceded by an error message if the submitted values were invalid."""
-    return html(
-        "{}<p>This sends one job for each past scheduled time. "
-        "Times are in {}, and a date without a time means the start of that day.</p>"
-        '<label><span>From, such as 2026-03-01, monday 9:00 or 7d</span><input name="from" value="{}" '
-        "autofocus></label>"
-        "{}{}",
-        mistake and note("Nothing was sent.", sentence(cut(str(mistake), 600))),
-        _store_and_zone(visit)[1],
-        visit.param("from"),
-        field(visit, "to", "Until (exclusive)", ("now", "today")),
-        field(visit, "at_once", "Jobs at once (1 by default; only if the schedule has no lane)"),
+def question(visit: Visit) -> Question:
+    body = html(
+        "<p>This sends one job for each past scheduled time. "
+        "{}, and a date without a time means the start of that day.</p>{}",
+        zone_field(),
+        join(field.draw(visit) for field in (_FROM, _UNTIL, _AT_ONCE)),
     )
+    return Question(f"Backfill {short(visit.param('name'))}", body, "Preview")
 
 
-def chosen(visit: Visit) -> Backfill:
-    """Plan the backfill that the submitted form describes, or raise `InvalidInputError`."""
-    store, tz = _store_and_zone(visit)
-    now, at_once = utc_datetime(store.time(visit.now_ms)).astimezone(zone(tz)), visit.number("at_once")
-    ends = typed_ms("the start", visit.param("from"), now), typed_ms("the end", visit.param("to"), now)
-    found = visit.mq.run(planned(store, visit.param("name"), *ends, 1 if at_once is None else at_once))
-    if not found.intervals:
-        raise InvalidInputError("the schedule has no past scheduled times in that range")
-    return found
-
-
-def summary(found: Backfill) -> Html:
-    """Describe the jobs that a backfill would send, for confirmation.
+def confirmation(visit: Visit) -> Question:
+    """Describe the jobs that the backfill would send.
 
     Hidden fields carry the range as absolute times, since relative ones such as `now` and `7d` would shift before the
     user confirms.
     """
+    found = _chosen(visit)
     first_ms, last_ms = found.intervals[0][1], found.intervals[-1][1]
-    return html(
+    body = html(
         "<p>The jobs start oldest first. "
         "A scheduled time is skipped if its job from an earlier backfill is still waiting or running.</p>"
-        "<dl><dt>First time</dt><dd>{0}</dd><dt>Last time</dt><dd>{1}</dd><dt>Lane</dt><dd>{2}</dd>"
-        '<dt>Jobs at once</dt><dd>{3}</dd></dl><input type="hidden" name="from" value="{4}">'
-        '<input type="hidden" name="to" value="{5}"><input type="hidden" name="at_once" value="{6}">'
-        '<input type="hidden" name="sure" value="1">',
+        "<dl><dt>First time</dt><dd>{}</dd><dt>Last time</dt><dd>{}</dd><dt>Lane</dt><dd>{}</dd>"
+        "<dt>Jobs at once</dt><dd>{}</dd></dl>{}",
         *(moment(utc_datetime(ms)) for ms in (first_ms, last_ms)),
         short(found.lane),
         "as many as the lane allows" if found.definition.group else found.at_once,
-        *(utc_datetime(ms).isoformat() for ms in (first_ms, last_ms + 1)),
-        found.at_once,
+        hidden([("from", utc_datetime(first_ms).isoformat()), ("to", utc_datetime(last_ms + 1).isoformat())]),
     )
+    yes = f"Send {counted(len(found.intervals), 'job')}"
+    return Question(f"{yes} for {short(found.name)}?", body, yes)
 
 
-def send(visit: Visit) -> int:
-    """Send the jobs, and return how many are new."""
-    answers = visit.mq.run(chosen(visit).send(events=visit.mq.events))
-    return sum(answer.verdict is not Admission.DUPLICATE for answer in answers)
+def perform(visit: Visit) -> Report:
+    answers = visit.mq.run(_chosen(visit).send(events=visit.mq.events))
+    count = sum(answer.verdict is not Admission.DUPLICATE for answer in answers)
+    message = f"Sent {counted(count, 'job')} for past times of {visit.subject('schedule')}."
+    if skipped := len(answers) - count:
+        message += f" {counted(skipped, 'time')} already had a job that is waiting or running."
+    return Report(count, message)
 
 
-def _store_and_zone(visit: Visit) -> tuple[ScheduleStore, str]:
-    """Return the schedule's store, and the time zone in which the form's times are interpreted."""
-    mq, name = visit.mq, visit.param("name")
-    store = ScheduleStore(mq.queue_name(visit.param("queue")), mq.ahead_ms)
-    return store, registered(store.queue, name, mq.run(store.look(name)))[1].tz or mq.tz
+def _chosen(visit: Visit) -> Backfill:
+    """Plan the backfill that the submitted form describes."""
+    store = ScheduleStore(visit.own_queue, visit.mq.ahead_ms)
+    now = reader_time(visit, store.time(visit.now_ms))
+    start_ms = _FROM.read(visit, lambda label, text: typed_ms(label, text, now))
+    end_ms = _UNTIL.read(visit, lambda label, text: typed_ms(label, text or "now", now))
+    at_once = _AT_ONCE.read(visit, whole_number) or 1
+    with errors_of_field(_UNTIL.name):
+        found = visit.mq.run(planned(store, visit.param("name"), start_ms, end_ms, at_once))
+    if not found.intervals:
+        raise FieldError(_FROM.name, "the schedule has no past scheduled times in that range")
+    return found

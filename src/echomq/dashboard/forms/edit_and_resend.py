@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 from itertools import takewhile
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -20,10 +20,14 @@ from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope, write_envelope
 from echomq.app.payload.unset_fields import DTYPE, Unset
 from echomq.dashboard.arguments import writer
-from echomq.dashboard.markup import Html, html
-from echomq.dashboard.page_context import Visit
+from echomq.dashboard.forms.fields import Field
+from echomq.dashboard.forms.question import Question, Report
+from echomq.dashboard.markup import html
+from echomq.dashboard.page_context import FieldError, Visit, errors_of_field
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.views.job_details import JobDetails, details
+
+_ARGUMENTS: Final = Field("call", "Arguments", ", as JSON", rows=12)
 
 
 class _Form(msgspec.Struct, forbid_unknown_fields=True):
@@ -46,38 +50,37 @@ def editable(visit: Visit, seen: JobDetails) -> Envelope | None:
     return call if isinstance(call, Envelope) and call.codec is None and not call.takes else None
 
 
-def form(visit: Visit) -> Html:
-    """Return the form field for editing the arguments."""
+def question(visit: Visit) -> Question:
+    """Return the form for editing the arguments."""
     call, seen = _original(visit)
     if (function := _function(visit, call)) is None:
         lane = None
     else:
         by = function.defaults.sends.lane_by
         lane = by and f" If its lane came from the argument {by}, the copy's lane follows that argument."
-    return html(
+    body = html(
         "<p>This sends a new job with a new id and the same queue, lane and priority, outside any flow. "
-        "The original job is not changed.{}{}{}</p><label>"
-        '<span>Arguments, as JSON</span><textarea name="call" rows="12" spellcheck="false" autofocus>{}</textarea>'
-        "</label>",
+        "The original job is not changed.{}{}{}</p>{}",
         lane,
         " The copy starts from the beginning, so it repeats the steps that this job has recorded."
         if seen.memo_fields
         else None,
         " A model field that was not set stays unset, unless you change its value." if call.unset else None,
-        _as_json(visit, call),
+        _ARGUMENTS.draw(visit, _as_json(visit, call)),
     )
+    return Question("Edit and run a copy", body, "Run the copy")
 
 
-def send(visit: Visit) -> str:
-    """Send the copy and return its id. The arguments are checked if the app has the job's function."""
+def perform(visit: Visit) -> Report:
+    """Send the copy. The arguments are checked if the app has the job's function."""
     mq, (call, seen) = visit.mq, _original(visit)
     try:
-        edited = _by_position(visit, call, msgspec.json.decode(visit.param("call"), type=_Form))
+        edited = _by_position(visit, call, msgspec.json.decode(_ARGUMENTS.typed(visit) or "", type=_Form))
         unset = _still_unset(visit, call, edited)
         if function := mq.names.get(call.job):
             function.arguments.decode_arguments(list(edited.args), dict(edited.kwargs), unset)
     except (msgspec.DecodeError, RecursionError, EnvelopeError) as error:
-        raise InvalidInputError(f"nothing was sent: {error}; go back and correct the arguments") from None
+        raise _wrong_arguments(error) from None
     job = mq.run(info_of_details(seen))
     if job.lane and job.lane == seen.job.lane_id:
         raise InvalidInputError(
@@ -85,15 +88,21 @@ def send(visit: Visit) -> str:
             "Python, with the module echomq.lanes"
         )
     kept = copied(call, Place.ENVELOPE)
-    payload = write_envelope(
-        call.job, edited.args, edited.kwargs, kept, codec=mq.codecs.first, max_bytes=mq.max_payload, unset=unset
-    )
+    with errors_of_field(_ARGUMENTS.name):
+        payload = write_envelope(
+            call.job, edited.args, edited.kwargs, kept, codec=mq.codecs.first, max_bytes=mq.max_payload, unset=unset
+        )
     options = SendOptions(**copied(job, Place.ROW))
     if function := _function(visit, call):
         options = _with_lane_options(options, function, call, edited)
     elif seen.job.lane_id:
         options = replace(options, lane_rule=mq.run(lane_rule_of(seen.job)))
-    return mq.admit(call.job, job.queue, payload, options).id
+    copy = visit.url("job", queue=job.queue, id=mq.admit(call.job, job.queue, payload, options).id)
+    return Report(1, f"Sent a copy of {visit.subject('job', job.id)}, which is shown below.", copy)
+
+
+def _wrong_arguments(error: Exception) -> FieldError:
+    return FieldError(_ARGUMENTS.name, f"the arguments are not valid: {error}")
 
 
 def _still_unset(visit: Visit, call: Envelope, edited: _Edited) -> Unset:
@@ -147,7 +156,7 @@ def _with_lane_options(
             args, kwargs = function.arguments.decode_arguments(list(given.args), dict(given.kwargs))
             return in_lane(sends, function.arguments, args, kwargs).lane
         except (EnvelopeError, InvalidInputError) as error:
-            raise InvalidInputError(f"nothing was sent: {error}; go back and correct the arguments") from None
+            raise _wrong_arguments(error) from None
 
     follows = options.lane is None
     with suppress(InvalidInputError):
@@ -178,7 +187,7 @@ def _as_json(visit: Visit, call: Envelope) -> str:
 
 
 def _original(visit: Visit) -> tuple[Envelope, JobDetails]:
-    seen = visit.mq.run(details(visit.mq.queue_name(visit.param("queue")), visit.param("id"), whole=True))
+    seen = visit.mq.run(details(visit.own_queue, visit.param("id"), whole=True))
     if (call := editable(visit, seen)) is None:
         raise InvalidInputError(
             "this job no longer exists, or its arguments cannot be shown here: send a new one from Python"

@@ -5,59 +5,62 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from echomq.dashboard.markup import Html, html
+from echomq.dashboard.forms.fields import Field, duration_ms, whole_number
+from echomq.dashboard.forms.question import Question, Report
+from echomq.dashboard.markup import html
 from echomq.dashboard.page_context import Visit
-from echomq.identity.times import parse_duration
-from echomq.protocol.call import Call
-from echomq.protocol.errors import InvalidInputError
+from echomq.dashboard.page_parts import short
+from echomq.identity.times import format_duration
+from echomq.protocol.lane_rules import stored_rate
 from echomq.protocol.verbs import lanes
 
-ACTIONS: Final = ("limit-lane", "rate-lane", "pause_for-lane")
-FIELDS: Final = ("limit", "rate", "exempt", "span")
+_LIMIT: Final = Field("limit", "Jobs at once")
+_RATE: Final = Field("rate", "Rate", ", such as 10/s or 100/1m")
+_SPAN: Final = Field("span", "Duration", ", such as 30s, 5m or 1h 30m")
 
 
-def question(visit: Visit, name: str) -> tuple[str, Html, str, Html]:
-    """Return the form's title, its input field, the label of its main button, and any additional button."""
-    if (do := visit.param("do")) == "pause_for-lane":
-        text = html(
-            "<p>No job in this lane will start during the pause. The lane then resumes "
-            "automatically.</p><label><span>Duration, such as 30s, "
-            '5m or 1h30m</span><input name="span" required autofocus></label>'
-        )
-        return f"Pause {name} temporarily", text, "Pause the lane", Html()
-    if do == "limit-lane":
-        title, word = f"Limit {name}", "limit"
-        text = html(
-            "<p>The maximum number of jobs in this lane that run at once, across all workers.</p>"
-            '<label><span>Jobs at once</span><input name="limit" type="number" min="1" value="{}" autofocus></label>',
-            visit.param("was"),
-        )
-    else:
-        title, word = f"Set the rate of {name}", "rate"
-        text = html(
-            "<p>The maximum number of jobs in this lane started per period, across all workers.</p>"
-            '<label><span>Rate, such as 10/s or 100/1m</span><input name="rate" value="{}" autofocus></label>',
-            visit.param("was"),
-        )
-    text += html(
-        '<p class="soft">Leave this empty to use the {0} set in code, if any. An exempt lane has no {0} at all.</p>',
-        word,
+def limit_question(visit: Visit) -> Question:
+    return _question(visit, "Limit", "that run at once", _LIMIT)
+
+
+def rate_question(visit: Visit) -> Question:
+    return _question(visit, "Set the rate of", "started per period", _RATE)
+
+
+def pause_question(visit: Visit) -> Question:
+    text = html("<p>No job in this lane will start during the pause. The lane then resumes automatically.</p>")
+    return Question(f"Pause {short(visit.param('name'))} temporarily", text + _SPAN.draw(visit), "Pause the lane")
+
+
+def set_limit(visit: Visit) -> Report:
+    limit = math.inf if visit.param("exempt") else _LIMIT.read(visit, whole_number)
+    visit.mq.run(lanes.limit(visit.own_queue, visit.param("lane"), limit))
+    return Report(1, f"Changed the concurrency limit of {visit.subject('lane')}.")
+
+
+def set_rate(visit: Visit) -> Report:
+    rate = (
+        math.inf
+        if visit.param("exempt")
+        else _RATE.read(visit, lambda label, text: text and stored_rate(label, text) and text)
     )
-    return (
-        title,
-        text,
-        f"Set the {word}",
-        html('<button name="exempt" value="1" formnovalidate>Exempt the lane</button>'),
+    visit.mq.run(lanes.rate(visit.own_queue, visit.param("lane"), rate or None))
+    return Report(1, f"Changed the rate of {visit.subject('lane')}.")
+
+
+def pause(visit: Visit) -> Report:
+    span_ms = _SPAN.read(visit, duration_ms)
+    visit.mq.run(lanes.pause_for(visit.own_queue, visit.param("lane"), span_ms))
+    return Report(1, f"Paused {visit.subject('lane')} for {format_duration(span_ms)}. Any longer pause still applies.")
+
+
+def _question(visit: Visit, title: str, meaning: str, field: Field) -> Question:
+    body = html(
+        '<p>The maximum number of jobs in this lane {0}, across all workers.</p>{1}<p class="soft">Leave this empty to '
+        "use the {2} that the jobs were sent with, if any. An exempt lane has no {2} at all.</p>",
+        meaning,
+        field.draw(visit),
+        field.name,
     )
-
-
-def change(visit: Visit, queue: str, lane_id: str) -> Call[None]:
-    """Return the call that applies the submitted form."""
-    do, exempt = visit.param("do"), visit.param("exempt")
-    if do == "limit-lane":
-        return lanes.limit(queue, lane_id, math.inf if exempt else visit.number("limit"))
-    if do == "rate-lane":
-        return lanes.rate(queue, lane_id, math.inf if exempt else visit.param("rate").strip() or None)
-    if not (span_ms := parse_duration("the pause", visit.param("span").strip())):
-        raise InvalidInputError("the pause must be at least 1ms long")
-    return lanes.pause_for(queue, lane_id, span_ms)
+    exempt = html('<button name="exempt" value="1">Exempt the lane</button>')
+    return Question(f"{title} {short(visit.param('name'))}", body, f"Set the {field.name}", other=exempt)

@@ -9,41 +9,46 @@ from typing import Any, Final, NamedTuple
 from echomq.app.inspect.changes.settings import dead_to_delete
 from echomq.app.inspect.queues import QueueInfo, queue_info
 from echomq.dashboard import page_parts, shared_reads
+from echomq.dashboard.forms.fields import Field, duration_ms, whole_number
+from echomq.dashboard.forms.question import Question, Report
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import short
 from echomq.identity.text import counted
-from echomq.identity.times import MS, format_duration, parse_duration
+from echomq.identity.times import MS, format_duration, parse_duration, parse_rate
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.views import queue_view
-
-ACTION: Final = "set-queue"
-FIELDS: Final = ("setting", "value")
 
 
 class _Limit(NamedTuple):
     name: str
     meaning: str
-    field: str
+    field: Field
 
 
 _LIMITS: Final = {
-    "ceiling": _Limit("Ceiling", "The maximum number of jobs that run at once, across all workers.", "Jobs at once"),
+    "ceiling": _Limit(
+        "Ceiling", "The maximum number of jobs that run at once, across all workers.", Field("value", "Jobs at once")
+    ),
     "rate": _Limit(
-        "Rate", "The maximum number of jobs started per period, across all workers.", "Rate, such as 10/s or 100/1m"
+        "Rate",
+        "The maximum number of jobs started per period, across all workers.",
+        Field("value", "Rate", ", such as 10/s or 100/1m"),
     ),
     "keep_dead": _Limit(
-        "Keep dead", "The maximum number of dead jobs to keep. Workers delete the oldest first.", "Dead jobs to keep"
+        "Keep dead",
+        "The maximum number of dead jobs to keep. Workers delete the oldest first.",
+        Field("value", "Dead jobs to keep"),
     ),
     "keep_dead_for": _Limit(
         "Keep dead for",
         "How long dead jobs are kept. The default deletes only cancelled and expired jobs, after 30 days.",
-        "Duration, such as 12h or 7d, or default",
+        Field("value", "Duration", ", such as 12h or 7d, or default"),
     ),
     "keep_completed": _Limit(
         "Keep completed",
         "The maximum number of completed jobs to list. The rest keep only their results.",
-        "Completed jobs to list",
+        Field("value", "Completed jobs to list"),
     ),
 }
 """The limits that can be edited, keyed by their names in `QueueInfo` and `Queue.set`."""
@@ -55,89 +60,78 @@ def table(visit: Visit, queue: QueueInfo) -> Html:
         setting: [
             html("{}{}", limit.name, page_parts.below(limit.meaning)),
             _format_value(_current(queue, setting), ",") or html('<span class="soft">no limit</span>'),
-            page_parts.button(visit, "Change", limit.name, "ask", ACTION, queue=queue.name, setting=setting),
+            page_parts.button(visit, "Change", limit.name, "ask", "set-queue", queue=queue.name, setting=setting),
         ]
         for setting, limit in _LIMITS.items()
     }
     return page_parts.table("Limits", {"Limit": "name", "Value": "n", "Actions": "acts"}, rows)
 
 
-def question(visit: Visit) -> tuple[str, Html]:
-    """Return the title of the form for a limit, and its input field prefilled with the current value."""
-    queue, setting = _queue_and_setting(visit)
-    limit = _LIMITS[setting]
-    return f"{limit.name}, for queue {short(queue)}", html(
-        '<p>{}</p><label><span>{}</span><input name="value" value="{}" autofocus></label>'
-        '<p class="soft">Leave this empty for no limit.</p>',
-        limit.meaning,
-        limit.field,
-        _format_value(_current(visit.mq.run(queue_info(queue)), setting)),
-    )
+def question(visit: Visit) -> Question:
+    """Return the form for a limit, prefilled with its current value."""
+    limit = _LIMITS[setting := _setting(visit)]
+    field = limit.field.draw(visit, _format_value(_current(visit.mq.run(queue_info(visit.own_queue)), setting)))
+    body = html('<p>{}</p>{}<p class="soft">Leave this empty for no limit.</p>', limit.meaning, field)
+    return Question(f"{limit.name}, for queue {short(visit.own_queue)}", body, "Set the limit")
 
 
-def warning(visit: Visit) -> tuple[str, Html] | None:
-    """Ask for confirmation if the submitted limit would delete jobs.
-
-    Return the number of jobs as a phrase, and the warning with hidden fields that resubmit the value. Return None if no
-    jobs would be deleted, or if the user has already confirmed.
-    """
-    (queue, setting), value = _queue_and_setting(visit), _value(visit)
-    if (
-        visit.param("sure")
-        or value in (None, "default")
-        or setting not in ("keep_dead", "keep_dead_for", "keep_completed")
-    ):
+def confirmation(visit: Visit) -> Question | None:
+    """Ask again if the submitted limit would delete jobs."""
+    queue, setting, value = visit.own_queue, _setting(visit), _value(visit)
+    if value in (None, "default") or not setting.startswith("keep_"):
         return None
     seen = visit.mq.run(queue_view.queue(queue))
-    sure = html(
-        '<input type="hidden" name="value" value="{}"><input type="hidden" name="sure" value="1">', visit.param("value")
-    )
     if setting == "keep_completed" and isinstance(value, int):
-        text = html(
-            "<p>Queue {} lists {}. With this limit, those closest to expiry will keep only their results.</p>{}",
-            short(queue),
-            counted(seen.completed_kept, "completed job"),
-            sure,
+        count, kind, is_exact = seen.completed_kept - value, "completed job", True
+        text = (
+            f"lists {counted(seen.completed_kept, kind)}. "
+            "With this limit, those closest to expiry will keep only their results"
         )
-        return (counted(seen.completed_kept - value, "completed job"), text) if seen.completed_kept > value else None
-    change: dict[str, Any] = {"keep_dead_for_ms": value // MS} if isinstance(value, timedelta) else {setting: value}
-    new = replace(seen.settings, **change)
-    if not (count := visit.mq.run(dead_to_delete(queue, seen, new, shared_reads.SCAN))):
-        return None
-    is_exact = new.keep_dead_for_ms is None or seen.dead <= shared_reads.SCAN
-    return ("" if is_exact else "up to ") + counted(count, "dead job"), html(
-        "<p>Queue {} has {}. "
-        "With this limit, workers will permanently delete the oldest, with their arguments, errors and logs.</p>{}",
-        short(queue),
-        counted(seen.dead, "dead job"),
-        sure,
-    )
+    else:
+        change: dict[str, Any] = {"keep_dead_for_ms": value // MS} if isinstance(value, timedelta) else {setting: value}
+        new = replace(seen.settings, **change)
+        count, kind = visit.mq.run(dead_to_delete(queue, seen, new, shared_reads.SCAN)), "dead job"
+        is_exact = new.keep_dead_for_ms is None or seen.dead <= shared_reads.SCAN
+        text = (
+            f"has {counted(seen.dead, kind)}. "
+            "With this limit, workers will permanently delete the oldest, with their arguments, errors and logs"
+        )
+    jobs, body = ("" if is_exact else "up to ") + counted(count, kind), html("<p>Queue {} {}.</p>", short(queue), text)
+    return Question(f"Delete {jobs}?", body, f"Set the limit and delete {jobs}", is_risky=True) if count > 0 else None
 
 
-def change(visit: Visit) -> None:
+def perform(visit: Visit) -> Report:
     """Set the limit to the submitted value, or remove the limit if the value is empty."""
-    (queue, setting), value = _queue_and_setting(visit), _value(visit)
+    setting, value = _setting(visit), _value(visit)
     given: dict[str, Any] = {setting: "none" if value is None else value}
-    visit.mq.queue(queue).set(**given)
+    visit.mq.queue(visit.own_queue).set(**given)
+    later = (
+        " While the queue has a worker, the jobs beyond it go within about 30 seconds." if visit.param("sure") else ""
+    )
+    return Report(1, f"Changed the limit “{_LIMITS[setting].name}” of the queue {short(visit.own_queue)}.{later}")
 
 
-def _queue_and_setting(visit: Visit) -> tuple[str, str]:
+def _setting(visit: Visit) -> str:
     if (setting := visit.param("setting")) not in _LIMITS:
         raise InvalidInputError(f"unknown setting {setting!r:.60}; the settings are: {', '.join(_LIMITS)}")
-    return visit.mq.queue_name(visit.param("queue")), setting
+    return setting
 
 
 def _value(visit: Visit) -> int | str | timedelta | None:
+    def parse(label: str, text: str) -> int | str | timedelta | None:
+        if text in ("", "none", "no limit"):
+            return None
+        if setting == "keep_dead_for":
+            return text if text == "default" else duration_ms(label, text) * MS
+        return (
+            parse_rate(text, label) and text
+            if setting == "rate"
+            else whole_number(label, text, int(setting == "ceiling"))
+        )
+
     if not visit.values("value"):
         raise InvalidInputError("the parameter value is missing: pass a limit, or an empty value for no limit")
-    text, setting = visit.param("value").strip(), visit.param("setting")
-    if text in ("", "none"):
-        return None
-    if setting == "keep_dead_for":
-        return text if text == "default" else parse_duration("the value", text.replace(" ", "")) * MS
-    if setting != "rate" and not (text.isdecimal() and len(text) <= 15):
-        raise InvalidInputError(f"the limit must be a whole number, or empty for no limit, not {text!r:.60}")
-    return text if setting == "rate" else int(text)
+    return _LIMITS[setting := _setting(visit)].field.read(visit, parse)
 
 
 def _current(queue: QueueInfo, setting: str) -> int | str | timedelta | None:
@@ -149,5 +143,5 @@ def _format_value(value: int | str | timedelta | None, separator: str = "") -> s
         # `format_duration` keeps only two units. Fall back to ms if that loses precision, so that resubmitting the form
         # does not change the value.
         text = format_duration(ms := value // MS)
-        return text if parse_duration("", text.replace(" ", "")) == ms else f"{ms}ms"
+        return text if parse_duration("", text) == ms else f"{ms}ms"
     return format(value, separator) if isinstance(value, int) else value or ""

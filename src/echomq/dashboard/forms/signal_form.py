@@ -2,75 +2,44 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
-from contextlib import contextmanager
 from typing import Final
 
 from echomq.app.inspect.signal_sending import NotTakenError, Sending, sending
-from echomq.dashboard.markup import Html, html, join
+from echomq.dashboard.forms.fields import Field
+from echomq.dashboard.forms.question import Question, Report
+from echomq.dashboard.markup import html, join
 from echomq.dashboard.page_context import Visit
-from echomq.dashboard.page_parts import note, sentence
+from echomq.dashboard.page_parts import note, short
 from echomq.identity.text import cut
-from echomq.protocol.errors import InvalidInputError
+from echomq.protocol.replies import State
 
-ACTION: Final = "signal"
+_VALUE: Final = Field("json", "Value", ", as JSON", rows=6)
+"""It is not named `value`, because the log of actions records that field."""
 
 
-def form(visit: Visit, mistake: str | None = None) -> Html:
-    """Return the form field for the signal's value, preceded by an error message if the submitted value was invalid."""
+def question(visit: Visit) -> Question:
     found = _sending(visit)
     parts = (
-        mistake and note("Nothing was sent.", sentence(mistake)),
         found.unchecked and note("Unknown type.", found.unchecked, bad=False),
         html(
             "<p>A job accepts only the first value sent for a signal. {}</p>",
             found.not_awaited or "The job will continue with this value immediately.",
         ),
         html("<p>Type: <code>{}</code></p>", cut(found.type_words, 600)) if found.is_checked else None,
+        _VALUE.draw(visit),
     )
-    return join(parts) + html(
-        '<label><span>Value, as JSON</span><textarea name="json" rows="6" spellcheck="false" required autofocus>{}'
-        "</textarea></label>",
-        _value(visit),
-    )
+    return Question(f"Send the signal {short(found.name)}", join(parts), "Send the signal")
 
 
-def mistake(visit: Visit) -> str | None:
-    """Return the error message for the submitted value, or None if the value is valid."""
+def perform(visit: Visit) -> Report:
     found = _sending(visit)
-    try:
-        found.encoded(_value(visit))
-    except InvalidInputError as error:
-        return cut(str(error), 600)
-    return None
-
-
-def send(visit: Visit) -> None:
-    """Send the signal. If the job does not accept it, raise `InvalidInputError` with the reason."""
-    found = _sending(visit)
-    with _as_bad_request():
-        visit.mq.run(found.send(found.encoded(_value(visit))))
-
-
-def _value(visit: Visit) -> str:
-    """Return the submitted JSON value, which must be kept out of logs.
-
-    It is never read from the URL, since URLs get logged. Its field is not named `value`, because the action log records
-    that field for queue settings.
-    """
-    return next(iter(visit.request.form.get("json", ())), "")
+    visit.mq.run(found.send(_VALUE.read(visit, lambda _, text: found.encoded(text))))
+    return Report(1, f"Sent the signal {short(found.name)} to {visit.subject('job', found.job.id)}.")
 
 
 def _sending(visit: Visit) -> Sending:
-    mq, queue = visit.mq, visit.mq.queue_name(visit.param("queue"))
-    with _as_bad_request():
-        return mq.run(sending(queue, visit.param("id"), visit.param("signal"), mq.codecs, mq.max_payload))
-
-
-@contextmanager
-def _as_bad_request() -> Generator[None]:
-    """Turn `NotTakenError` into `InvalidInputError`, since the dashboard reports other errors as server failures."""
-    try:
-        yield
-    except NotTakenError as error:
-        raise InvalidInputError(str(error)) from None
+    mq = visit.mq
+    found = mq.run(sending(visit.own_queue, visit.param("id"), visit.param("signal"), mq.codecs, mq.max_payload))
+    if found.job.state is State.DEAD:
+        raise NotTakenError(found.job.id, found.name, "it is dead, so retry it first")
+    return found

@@ -16,8 +16,10 @@ from echomq.identity.times import format_duration
 from echomq.protocol.backoff import Exponential, Fixed, Jitter, Policy, delay_ms
 from echomq.protocol.errors import InvalidInputError
 
-_MAX_DELAYS: Final = 100
-"""The maximum number of delays to compute. Later delays are assumed to equal the last computed one."""
+_MAX_DELAYS: Final = 10_000
+"""The maximum number of a custom policy's delays to compute. Later ones are assumed to equal the last computed one."""
+_MAX_ROWS: Final = 100
+"""The most attempts to list. Every built-in policy has reached its cap by then."""
 
 _UNITS: Final = {"hours": 3_600_000, "minutes": 60_000, "seconds": 1_000, "milliseconds": 1}
 
@@ -27,11 +29,11 @@ _PICTURE: Final = """<div id="curve" data-curve="{curve}">
 <label><input type="radio" name="kind" value="fixed"><b>Fixed</b></label>
 <label><input type="radio" name="kind" value="exponential"><b>Exponential</b></label></fieldset>
 <span class="pick"><label><input type="checkbox" id="jitter"><b>Jitter</b></label></span></div></div>
-<p class="soft hint typed">{whose}</p></div>
+<p class="soft hint typed" id="whose">{whose}</p></div>
 <div hidden><svg id="plot" height="340" role="group" aria-label="Delays, also listed in the table below"></svg></div>
 <div class="code box"><pre id="code">max_attempts={tries}, backoff={code}</pre>
 <button type="button" id="copy" hidden>Copy</button></div></div>
-<section><details><summary>Show the attempts as a table</summary>
+<section><details><summary>Show the {which}attempts as a table</summary>
 <table id="tries"><thead><tr><th scope="col">Attempt</th><th scope="col" class="n">Next delay</th>
 <th scope="col" class="n">Total delay so far</th></tr></thead><tbody>{rows}</tbody></table></details></section>"""
 
@@ -40,8 +42,8 @@ _PICTURE: Final = """<div id="curve" data-curve="{curve}">
 class _Curve:
     """A backoff policy in the form that backoff.js expects.
 
-    `waits` holds the delays in ms, without jitter. For a custom policy that has no formula, `own` holds the same
-    delays.
+    `waits` holds the delays in ms, without jitter; the last one repeats. A custom policy has no formula, so `own` holds
+    its Python code without jitter and with it.
     """
 
     tries: int
@@ -51,12 +53,13 @@ class _Curve:
     base: int = SHORTEST.base
     cap: int = SHORTEST.cap
     jitter: bool = False
-    own: list[int] | None = None
+    own: tuple[str, str] | None = None
+    is_estimate: bool = False
 
     @property
     def total(self) -> str:
         ms = sum(self.waits[: self.tries - 1]) + max(self.tries - 1 - len(self.waits), 0) * self.waits[-1]
-        return ("up to " if self.jitter else "") + format_duration(ms)
+        return ("up to " if self.jitter else "") + ("about " if self.is_estimate else "") + format_duration(ms)
 
 
 def backoff(visit: Visit) -> Page:
@@ -86,22 +89,22 @@ def _picture(job: JobOptions) -> Html:
     caption = f"The curve shows how {cut(job.name, 60) or 'a job'} is retried"
     caption += " by default, before a random extra of up to 25%." if job.backoff is default_backoff else "."
     caption += "" if curve.own else " Drag the handles to try other settings. This does not affect any job."
+    waits = curve.waits + curve.waits[-1:] * _MAX_ROWS
     rows = (
         html(
             '<tr><td>{}</td><td class="n">{}</td><td class="n">{}</td></tr>',
             n + 1,
-            "gives up"
-            if n + 1 == curve.tries
-            else ("up to " if curve.jitter else "") + format_duration(curve.waits[n]),
-            format_duration(sum(curve.waits[:n])),
+            "gives up" if n + 1 == curve.tries else ("up to " if curve.jitter else "") + format_duration(waits[n]),
+            format_duration(sum(waits[:n])),
         )
-        for n in range(min(curve.tries, _MAX_DELAYS))
+        for n in range(min(curve.tries, _MAX_ROWS))
     )
     return html(
         _PICTURE,
         curve=json.dumps(asdict(curve)),
         total="Gives up at once" if curve.tries == 1 else f"Gives up after {curve.total}",
         whose=caption,
+        which=f"first {_MAX_ROWS} " if curve.tries > _MAX_ROWS else "",
         tries=curve.tries,
         code=curve.code,
         rows=join(rows),
@@ -113,7 +116,7 @@ def _job_row(visit: Visit, job: JobOptions) -> Html:
     if isinstance(curve, str):
         policy, total = html('<span class="bad">{}</span>', curve), "unknown"
     else:
-        policy = html("the default" if job.backoff is default_backoff else "<code>{}</code>", curve.code)
+        policy = html("the default" if job.backoff is default_backoff else "<code>{}</code>", cut(curve.code))
         total = "one failure" if curve.tries == 1 else curve.total
     return html(
         '<tr><th scope="row" class="typed"><a href="{}">{}</a></th><td class="m typed">{}</td><td class="n">{:,}</td>'
@@ -133,12 +136,15 @@ def _curve_or_error(job: JobOptions) -> _Curve | str:
         return f"The backoff function raised {error!r:.200}, so workers will use the default backoff instead."
 
 
-def _curve(policy: Policy, tries: int, *, jitter: bool = False) -> _Curve:
+def _curve(policy: Policy, tries: int) -> _Curve:
     if isinstance(policy, Jitter):
-        inner = _curve(policy.inner, tries, jitter=True)
-        return replace(inner, jitter=True, code=f"Jitter({inner.code})")
+        inner = _curve(policy.inner, tries)
+        return replace(inner, jitter=True, code=inner.own[1] if inner.own else f"Jitter({inner.code})")
     # Only call the policy with the attempt numbers that a worker would pass.
-    waits = [delay_ms(policy, n) for n in range(1, min(tries, _MAX_DELAYS + 1))] or [0]
+    most = _MAX_ROWS if isinstance(policy, Fixed | Exponential) else _MAX_DELAYS
+    waits = [delay_ms(policy, n) for n in range(1, min(tries, most + 1))] or [0]
+    while len(waits) > 1 and waits[-1] == waits[-2]:
+        waits.pop()
     if isinstance(policy, Fixed):
         return _Curve(
             tries, waits, f"Fixed({_as_timedelta(policy.ms)})", "fixed", policy.ms, max(policy.ms, SHORTEST.cap)
@@ -146,22 +152,15 @@ def _curve(policy: Policy, tries: int, *, jitter: bool = False) -> _Curve:
     if isinstance(policy, Exponential):
         code = f"Exponential({_as_timedelta(policy.base)}, {_as_timedelta(policy.cap)})"
         return _Curve(tries, waits, code, base=policy.base, cap=policy.cap)
-    name = str(getattr(policy, "__name__", ""))
-    if not name.isidentifier():
-        name = "..." if jitter else _as_list(waits)
-    return _Curve(tries, waits, name, own=waits)
+    # Only a module's own function can be written by its name. `Jitter` takes a function, but no list.
+    code = function = str(getattr(policy, "__qualname__", ""))
+    if not code.isidentifier():
+        code = str([ms / 1_000 if ms % 1_000 else ms // 1_000 for ms in waits])
+        function = f"lambda n: timedelta(seconds={code}[min(n, {len(waits)}) - 1])"
+    return _Curve(tries, waits, code, own=(code, f"Jitter({function})"), is_estimate=tries > most + 1)
 
 
 def _as_timedelta(ms: int) -> str:
     """Format a delay as Python code, in the largest unit that divides it. backoff.js does the same."""
     unit, size = next((unit, size) for unit, size in _UNITS.items() if ms % size == 0)
     return f"timedelta({unit}={ms // size})"
-
-
-def _as_list(waits_ms: list[int]) -> str:
-    """Format delays as a list for `backoff=[...]`, in seconds. Trailing repeats are dropped, as the last delay
-    repeats."""
-    seconds = [ms / 1_000 if ms % 1_000 else ms // 1_000 for ms in waits_ms]
-    while len(seconds) > 1 and seconds[-1] == seconds[-2]:
-        seconds.pop()
-    return str(seconds)

@@ -28,6 +28,7 @@ _MAX_QUEUES: Final = 100
 _PER_PAGE: Final = 20
 """The number of schedules per page. A queue without schedules counts as one."""
 _KINDS: Final = {"job": "job", "retry": "retry", "slot": "run", "maybe": "run, if the previous one has finished"}
+_WITHOUT_WORKER: Final = "run, if the queue has a worker by then"
 _WAITS: Final = {
     "sleep": "the end of its sleep",
     "signal": "the timeout of its wait for a signal",
@@ -47,7 +48,7 @@ _PICTURE: Final = """<div id="clock">
 <div id="chart"><svg id="line" role="group" aria-label="Timeline, also listed in the table below" data-keep></svg>
 <ul id="rows">{}</ul></div>
 <ul class="legend"><li class="dot solid">Scheduled job</li><li class="dot">Retry</li>
-<li class="solid">Run of a schedule</li><li>Run, if the previous one has finished</li></ul>
+<li class="solid">Run of a schedule</li><li>Run that may not be created</li></ul>
 <div class="beside" id="facts" data-keep>
 <section><h2 id="which">Next job due</h2><dl class="typed">
 <dt>Job</dt><dd id="mark-job"></dd><dt>Due</dt><dd id="mark-due"></dd>
@@ -139,7 +140,7 @@ def _rows(visit: Visit, line: Timeline) -> Iterator[Html]:
         max(queue.pending - sum(job.state is State.PENDING for job in line.jobs), 0),
         _as_json(line.unlisted),
         page_parts.queue_link(visit, queue.name),
-        "cannot be read" if queue.error else "paused" if queue.paused else None,
+        "cannot be read" if queue.error else "paused" if queue.paused else None if queue.workers else "no worker",
     )
     for runs in line.schedules:
         info = runs.schedule
@@ -194,7 +195,7 @@ def _row(visit: Visit, line: Timeline, mark: _Mark, rank: int) -> Html:
         "yes" if mark.in_lane else "",
         -mark.priority if mark.score is None else mark.score,
         mark.name,
-        _KINDS[mark.kind],
+        _WITHOUT_WORKER if mark.kind == "maybe" and not line.queue.workers else _KINDS[mark.kind],
         moment(utc_datetime(at_ms)),
         short(line.queue.name),
         mark.clock,

@@ -9,8 +9,10 @@ from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.lanes import LaneInfo, lane_by_name_or_id, lanes
 from echomq.app.inspect.overview import MANY_LANES
+from echomq.app.schedules.backfill import BACKFILL_LANE
 from echomq.dashboard import charts, page_parts, shared_reads
 from echomq.dashboard.arguments import job_with_arguments
+from echomq.dashboard.filters import filter_form
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import number, short
@@ -40,12 +42,8 @@ def page(visit: Visit) -> Page:
     )
     wanted = text if large else ""
     all_lanes, active = visit.read(("lanes", visit.queue, large, wanted), lambda: _read(queues, large, wanted))
-    form = page_parts.filter_form(
-        visit,
-        page_parts.field(visit, "lane", "Lane"),
-        page_parts.field(visit, "queue", "Queue", visit.queues()),
-        keep=("all",),
-    )
+    form = filter_form(visit)
+    paused = {queue.name for queue in shared_reads.queues(visit) if queue.paused}
     if not all_lanes and not large:
         why = "No lanes are in use. With one lane per customer, no customer waits behind another's backlog:"
         return Page("Lanes", form + page_parts.empty(why, 'send.options(lane="acme").enqueue("ada@example.org")'))
@@ -61,7 +59,12 @@ def page(visit: Visit) -> Page:
     blockers = visit.read(("lane blockers", awaited), lambda: _read_blockers(awaited)) if awaited else {}
     rows = {
         (lane.queue, lane.id): _row(
-            visit, lane, holders.get((lane.queue, lane.name or lane.id), []), active, blockers.get(lane.waits_for or "")
+            visit,
+            lane,
+            holders.get((lane.queue, lane.name or lane.id), []),
+            active,
+            blockers.get(lane.waits_for or ""),
+            paused,
         )
         for lane in shown
     }
@@ -108,7 +111,12 @@ def _read_blockers(awaited: Sequence[tuple[str, str]]) -> Plan[dict[str, JobView
 
 
 def _row(
-    visit: Visit, lane: LaneInfo, holders: Sequence[JobInfo], active: int, blocker: JobView | None
+    visit: Visit,
+    lane: LaneInfo,
+    holders: Sequence[JobInfo],
+    active: int,
+    blocker: JobView | None,
+    paused_queues: set[str],
 ) -> list[object]:
     name = lane.name or lane.id
     lane_params = {"queue": lane.queue, "lane": lane.id, "name": short(name)}
@@ -117,8 +125,8 @@ def _row(
         return visit.url("jobs", state=state, queue=lane.queue, lane=name)
 
     limit = None if lane.limit is None else f"{lane.limit:,}"
-    settings = (_setting("limit", limit, lane.limit_from), _setting("rate", lane.rate, lane.rate_from))
-    held = (
+    settings = (_setting(name, "limit", limit, lane.limit_from), _setting(name, "rate", lane.rate, lane.rate_from))
+    held = [
         html(
             "<small>running {}{}{}</small>",
             job_with_arguments(visit, job),
@@ -126,9 +134,11 @@ def _row(
             job.started and html(", started {}", page_parts.relative(visit, job.started)),
         )
         for job in holders[:_MAX_ACTIVE_SHOWN]
-    )
+    ]
+    if more := holders[_MAX_ACTIVE_SHOWN:]:
+        held.append(html("<small>{}</small>", page_parts.link(jobs("active"), f"and {len(more):,} more")))
     first = page_parts.button(
-        visit, "Limit", name, "ask", "limit-lane", was=_operator_value(lane.limit, lane.limit_from), **lane_params
+        visit, "Limit", name, "ask", "limit-lane", limit=_operator_value(lane.limit, lane.limit_from), **lane_params
     )
     # If a job is blocking an ordered lane, replace the Limit button with one that runs that job. Raising the limit
     # would only break the lane's order.
@@ -137,10 +147,11 @@ def _row(
         first = Html() if blocker.hours else page_parts.button(visit, "Run now", name, "act", "promote", job=key)
     return [
         html(
-            '{} <span class="soft">in {}</span>{}{}{}{}',
+            '{} <span class="soft">in {}</span>{}{}{}{}{}',
             page_parts.link(jobs(""), short(name)),
             page_parts.queue_link(visit, lane.queue),
             page_parts.below("; ".join(filter(None, settings))),
+            page_parts.below("its queue is paused" if lane.queue in paused_queues else None, "slow"),
             _blocked_note(visit, lane),
             page_parts.below(headline(blocker.last_error) if blocker and blocker.failures else None, "bad"),
             join(held),
@@ -152,20 +163,21 @@ def _row(
         lane.weight or 1,
         first
         + page_parts.button(
-            visit, "Rate", name, "ask", "rate-lane", was=_operator_value(lane.rate, lane.rate_from), **lane_params
+            visit, "Rate", name, "ask", "rate-lane", rate=_operator_value(lane.rate, lane.rate_from), **lane_params
         )
         + page_parts.button(visit, "Pause for…", name, "ask", "pause_for-lane", **lane_params)
         + page_parts.pause_button(visit, "lane", name, paused=lane.paused, **lane_params),
     ]
 
 
-def _setting(label: str, value: str | None, source: str | None) -> str | None:
-    """Describe a lane's effective limit or rate, and whether the code or an operator set it."""
+def _setting(lane: str, label: str, value: str | None, source: str | None) -> str | None:
+    """Describe a lane's effective limit or rate, and who set it."""
     if source is None:
         return None
     if value is None:
-        return f"exempt from the {label} set in code"
-    return f"{label} {value} set {'in code' if source == 'code' else 'by an operator'}"
+        return f"exempt from any {label}"
+    sender = "by its backfill" if lane.startswith(BACKFILL_LANE) else "in code"
+    return f"{label} {value} set {sender if source == 'code' else 'by an operator'}"
 
 
 def _operator_value(value: object, source: str | None) -> object:

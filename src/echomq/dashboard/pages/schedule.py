@@ -8,10 +8,10 @@ from typing import Final, NamedTuple
 
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.schedule_runs import last_runs
+from echomq.app.schedules.backfill import lane_of
 from echomq.app.schedules.schedule_handle import ScheduleInfo, preview, schedule_info
 from echomq.dashboard import backfill_progress, page_parts, run_history
 from echomq.dashboard.arguments import arguments
-from echomq.dashboard.forms import backfill_form
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import below, dot, duration, empty, link, moment, section, short
@@ -62,7 +62,7 @@ def page(visit: Visit) -> Page:
     )
     skipped = f"So far, this schedule has skipped {counted(info.skipped, 'run')}." if info.skipped else None
     jobs = link(visit.url("jobs", queue=queue, name=info.job), "Show jobs")
-    backfill = page_parts.button(visit, "Backfill", name, "ask", backfill_form.ACTION, queue=queue, name=name)
+    backfill = page_parts.button(visit, "Backfill", name, "ask", "backfill-schedule", queue=queue, name=name)
     body = html(
         '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}{}'
         '<div class="job typed"><div>{}{}{}{}</div><div>{}</div></div>{}',
@@ -70,7 +70,9 @@ def page(visit: Visit) -> Page:
         schedules.buttons(visit, info) + (backfill if definition and not definition.after_end else Html()),
         page_parts.note("The last run is retrying.", skipped) if info.last_retrying else None,
         paused if found.queue_paused else None,
-        found.backfill and backfill_progress.drawn(visit, queue, found.backfill),
+        definition
+        and found.backfill
+        and backfill_progress.drawn(visit, queue, lane_of(name, definition), found.backfill),
         section("Arguments", html('<pre class="box">{}</pre>', given) if given else empty("None.")),
         section(
             "Next runs", _next_runs(visit, found), link(visit.url("time", queue=queue), "Show on the schedule clock")
@@ -90,14 +92,13 @@ def _read(queue: str, name: str) -> Plan[_Details | None]:
         coming = yield from preview(store, name, _NEXT_RUNS_SHOWN)
     last = yield from last_runs(queue, (info.last_id, *info.earlier_ids))
     backfill = None
-    if info.definition is not None:
-        with suppress(ServerError):  # show the rest of the page even if a job set is corrupt
-            backfill = yield from backfill_progress.read(queue, name, info.definition)
+    with suppress(ServerError):  # show the rest of the page even if a job set is corrupt
+        backfill = yield from backfill_progress.read(queue, name)
     return _Details(info, coming, last, (yield queue_view.queue(queue)).paused, backfill)
 
 
 def _next_runs(visit: Visit, found: _Details) -> Html:
-    first = schedules.next_run(visit, found.info)
+    first = schedules.next_run(visit, found.info, [found.info.queue] if found.queue_paused else [])
     if found.info.next_run is None:
         return html("<p>{}</p>", first)
     rows = {at: [moment(run.astimezone(UTC))] for at, run in enumerate(found.coming or [found.info.next_run])}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import replace
 from datetime import timedelta
 from typing import Final
@@ -10,6 +10,7 @@ from typing import Final
 from echomq.app.payload.encoding import name_in
 from echomq.app.schedules.schedule_handle import ListedSchedule, ScheduleInfo, by_next_run, info_of_view, with_last_run
 from echomq.dashboard import page_parts, shared_reads
+from echomq.dashboard.filters import filter_form
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import below, dot, duration, link, short
@@ -24,7 +25,7 @@ _COLUMNS: Final = {"Schedule": "name", "When": "full typed", "Next run": "", "La
 
 
 def page(visit: Visit) -> Page:
-    text, needed = visit.param("name").casefold(), (visit.number("page") or 1) * page_parts.ROWS
+    text, needed = visit.param("name").strip().casefold(), (visit.number("page") or 1) * page_parts.ROWS
     # A search by name has to read all schedules. If some queue has many, read a brief listing, which omits their stored
     # fields. Otherwise read them in full, since other pages have already cached that result.
     is_brief = bool(text) and any(queue.schedules > page_parts.ROWS for queue in shared_reads.queues(visit))
@@ -52,7 +53,7 @@ def page(visit: Visit) -> Page:
                 page_parts.queue_link(visit, schedule.queue),
             ),
             _timing(schedule),
-            next_run(visit, schedule),
+            next_run(visit, schedule, _paused_queues(visit)),
             html('<span class="unit soft">Last run: </span>') + _last_run(visit, schedule),
             buttons(visit, schedule),
         ]
@@ -60,11 +61,7 @@ def page(visit: Visit) -> Page:
     }
     clock = link(visit.url("time", queue=visit.queue), "Show on the schedule clock")
     lead = html('<p class="lead">{}, sorted by next run. {}</p>', counted(total, "schedule"), clock)
-    form = page_parts.filter_form(
-        visit,
-        page_parts.field(visit, "name", "Schedule or job"),
-        page_parts.field(visit, "queue", "Queue", visit.queues()),
-    )
+    form = filter_form(visit)
     return Page("Schedules", lead + form + page_parts.table("Schedules", _COLUMNS, rows, "stack schedules") + pager)
 
 
@@ -75,7 +72,7 @@ def brief(visit: Visit, most: int) -> Html:
         (schedule.queue, schedule.kind, schedule.name): [
             page_parts.schedule_link(visit, schedule.queue, schedule.name),
             _last_run(visit, schedule),
-            next_run(visit, schedule),
+            next_run(visit, schedule, _paused_queues(visit)),
         ]
         for schedule in sorted(coming, key=lambda schedule: not (schedule.last_died or schedule.last_retrying))[:most]
     }
@@ -84,10 +81,16 @@ def brief(visit: Visit, most: int) -> Html:
 
 
 def buttons(visit: Visit, schedule: ScheduleInfo) -> Html:
-    """Return the buttons that run a schedule now, and pause or resume it."""
+    """Return the buttons that run a schedule now, and pause or resume it. Neither works if it is unreadable."""
+    if schedule.definition is None:
+        return Html()
     params = {"queue": schedule.queue, "name": schedule.name}
     run = page_parts.button(visit, "Run now", schedule.name, "ask", "run-schedule", **params)
     return run + page_parts.pause_button(visit, "schedule", schedule.name, paused=schedule.paused, **params)
+
+
+def _paused_queues(visit: Visit) -> set[str]:
+    return {queue.name for queue in shared_reads.queues(visit) if queue.paused}
 
 
 def _names(schedule: ListedSchedule) -> str:
@@ -130,12 +133,14 @@ def _timing(schedule: ScheduleInfo) -> Html:
     return html("every {}", duration(schedule.every)) if plain and schedule.every else html("{}", schedule.text or "")
 
 
-def next_run(visit: Visit, schedule: ScheduleInfo) -> Html:
+def next_run(visit: Visit, schedule: ScheduleInfo, paused_queues: Container[str]) -> Html:
     """Render the time until a schedule's next run, or the reason why it has none."""
     if schedule.resting:
         return html('<span class="soft">{}</span>', "resting, paused" if schedule.paused else "resting")
     if schedule.paused:
         return dot("late", "paused")
+    if schedule.queue in paused_queues and not schedule.over:
+        return dot("late", "queue paused")
     if schedule.waits_for:
         return link(visit.url("job", queue=schedule.queue, id=schedule.waits_for), "after the previous run")
     if schedule.overdue > _LATE:

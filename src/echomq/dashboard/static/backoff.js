@@ -4,10 +4,12 @@
   const svg = $("plot"), TOP = 40, FLOOR = 262, LEFT = 56, LOW = 100, HIGH = 864e5
   if (!svg) return
   const NICE = [100, 200, 500, 1e3, 2e3, 5e3, 1e4, 15e3, 3e4, 6e4, 12e4, 3e5, 6e5, 9e5, 18e5, 36e5, 72e5, 144e5, 216e5, 432e5, 864e5]
-  // `own` lists the delays of a custom backoff policy. `most` is the number of attempts that fit on the axis.
+  // `own` is the code of a custom policy, whose delays are `waits`. `most` is the number of attempts that fit on the axis.
   const it = JSON.parse($("curve").dataset.curve), most = Math.min(100, Math.ceil(it.tries / 25) * 25)
+  const mostTries = Math.max(most, it.tries), caption = $("whose").textContent
+  let ownLine
 
-  const wait = (n) => it.own ? it.own[Math.min(n, it.own.length) - 1] : it.kind == "fixed" ? it.base : Math.min(it.cap, it.base * 2 ** (n - 1))
+  const wait = (n) => it.own ? it.waits[Math.min(n, it.waits.length) - 1] : it.kind == "fixed" ? it.base : Math.min(it.cap, it.base * 2 ** (n - 1))
   const python = (ms) => {
     const [unit, size] = [["hours", 36e5], ["minutes", 6e4], ["seconds", 1e3], ["milliseconds", 1]].find(([, size]) => ms % size == 0)
     return `timedelta(${unit}=${ms / size})`
@@ -23,7 +25,7 @@
   const change = {
     base(v) { it.base = v; it.cap = Math.max(it.cap, v) },
     cap(v) { it.cap = v; it.base = Math.min(it.base, v) },
-    tries(v) { it.tries = Math.min(most, Math.max(1, Math.round(v))) },
+    tries(v) { it.tries = Math.min(mostTries, Math.max(1, Math.round(v))) },
   }
   for (const [name, label] of [["tries", "attempts"], ["cap", "cap"], ["base", "base"]]) {
     const g = grips[name] = put(svg, "g", { class: name == "tries" ? "grip" : "grip up", role: "slider", tabindex: 0, "aria-label": label,
@@ -43,15 +45,19 @@
       const by = { ArrowRight: 1, ArrowUp: 1, ArrowLeft: -1, ArrowDown: -1, PageUp: 3, PageDown: -3, Home: -99, End: 99 }[e.key]
       if (!by) return
       e.preventDefault()
-      if (name == "tries") change.tries(it.tries + by)
-      else change[name](NICE[Math.min(NICE.length - 1, Math.max(0, NICE.indexOf(nearest(it[name])) + by))])
+      if (name == "tries") change.tries(Math.abs(by) == 99 ? by * Infinity : it.tries + by)
+      else {
+        const further = by > 0 ? NICE.filter((ms) => ms > it[name]) : NICE.filter((ms) => ms < it[name]).reverse()
+        change[name](further.slice(0, Math.abs(by)).at(-1) ?? it[name])
+      }
       draw()
     }
   }
 
   function draw() {
     const w = width(), waits = Array.from({ length: Math.min(it.tries, most) - 1 }, (_, i) => wait(i + 1))
-    const sum = waits.reduce((a, b) => a + b, 0) + Math.max(0, it.tries - most) * wait(most)
+    const all = it.own ? it.waits.slice(0, it.tries - 1) : waits
+    const sum = all.reduce((a, b) => a + b, 0) + (it.tries - 1 - all.length) * wait(all.length + 1)
     back.replaceChildren()
     for (const ms of [1e3, 1e4, 6e4, 6e5, 36e5, 864e5]) {
       put(back, "path", { class: "grid", d: `M${LEFT} ${y(ms)}H${w}` })
@@ -82,15 +88,16 @@
     for (const name in places) {
       const [px, py, says] = places[name], text = grips[name].lastChild, right = px > w / 2
       set(grips[name], { transform: `translate(${px} ${py})`, "aria-valuenow": it[name], "aria-valuetext": says,
-        "aria-valuemax": Math.max(it[name], name == "tries" ? most : HIGH),
+        "aria-valuemax": Math.max(it[name], name == "tries" ? mostTries : HIGH),
         display: it.own || (name == "cap" && it.kind == "fixed") ? "none" : "inline" })
       text.textContent = says
       set(text, name == "tries" ? { "text-anchor": px > w - 40 ? "end" : "middle" } : { x: right ? -14 : 14, y: right ? -12 : 20, "text-anchor": right ? "end" : "start" })
     }
 
     const inner = it.kind == "fixed" ? `Fixed(${python(it.base)})` : `Exponential(${python(it.base)}, ${python(it.cap)})`
-    $("code").textContent = `max_attempts=${it.tries}, backoff=${it.own ? it.code : it.jitter ? `Jitter(${inner})` : inner}`
-    $("sum").textContent = it.tries == 1 ? "Gives up at once" : `Gives up after ${it.own && it.tries > most ? "about " : ""}${long(sum)}` +
+    const code = $("code").textContent = `max_attempts=${it.tries}, backoff=${it.own ? it.own[+it.jitter] : it.jitter ? `Jitter(${inner})` : inner}`
+    $("whose").textContent = code == (ownLine ??= code) ? caption : "The curve shows the settings that you have chosen. This does not affect any job."
+    $("sum").textContent = it.tries == 1 ? "Gives up at once" : `Gives up after ${it.own && it.is_estimate ? "about " : ""}${long(sum)}` +
       (it.jitter ? ` at most, ${long(sum / 2)} on average` : "")
     for (const radio of document.getElementsByName("kind")) radio.checked = !it.own && radio.value == it.kind
     $("jitter").checked = it.jitter
@@ -103,7 +110,7 @@
   }
 
   for (const radio of document.getElementsByName("kind")) radio.onchange = () => { it.kind = radio.value; it.base ||= LOW; it.own = null; draw() }
-  $("jitter").onchange = (e) => { it.jitter = e.target.checked; it.own = null; draw() }
+  $("jitter").onchange = (e) => { it.jitter = e.target.checked; draw() }
   $("copy").onclick = async () => {
     getSelection().selectAllChildren($("code"))
     // The clipboard API is only available over HTTPS and on localhost

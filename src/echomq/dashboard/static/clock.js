@@ -34,13 +34,13 @@
       return Object.assign(row, { queue: queue = el.matches(".queue") ? row : queue })
     })
     marks = [...$("marks").tBodies[0].rows].map((tr) => {
-      const { row, at, rank, kind, lane, score } = tr.dataset, [job, , , , by, id] = [...tr.cells].map((cell) => cell.textContent)
+      const { row, at, rank, kind, lane, score } = tr.dataset, [job, what, , , by, id] = [...tr.cells].map((cell) => cell.textContent)
       const link = tr.querySelector("a")?.href, key = link || row + at
       const mark = old.get(key) || { key, el: put(front, "rect", { display: "none", width: 12, height: 12, rx: link ? 6 : 2 }) }
       old.delete(key)
       mark.el.onpointerenter = mark.el.onclick = () => { chosen = mark; draw() }
       const second = row + Math.floor(at / 1e3), nth = stacks[second] = (stacks[second] ?? -1) + 1
-      return Object.assign(mark, { row: rows.find((r) => r.el.id == row), at: +at, rank: +rank, nth: Math.min(nth, 2), kind, lane, job, score, by, id, link })
+      return Object.assign(mark, { row: rows.find((r) => r.el.id == row), at: +at, rank: +rank, nth: Math.min(nth, 2), kind, what, lane, job, score, by, id, link })
     })
     for (const m of marks) m.gap = m.link ? Infinity : Math.min(...marks.map((o) => o.row == m.row && o != m ? Math.abs(o.at - m.at) : Infinity))
     old.forEach((m) => m.el.remove())
@@ -66,7 +66,8 @@
     const w = svg.clientWidth, names = $("rows"), beside = names.offsetWidth < w
     left = beside ? names.offsetWidth + 16 : 0
     const x = (t) => left + (t - from) / span * (w - left), here = x(now)
-    const waiting = marks.filter((m) => m.at <= now && m.kind != "maybe").sort((a, b) => a.rank - b.rank)
+    // A run that is overdue has not been created yet, so it is not pending now
+    const waiting = marks.filter((m) => m.at <= now && m.kind != "maybe" && (m.link || now > real)).sort((a, b) => a.rank - b.rank)
     const came = marks.filter((m) => m.at > real && m.at <= now && m.kind != "maybe"), gone = now - real
     const unlisted = adding(rows), hidden = notDrawn(rows), total = waiting.length + hidden
     // Pending jobs are only drawn as a waiting line if a single queue is shown
@@ -123,7 +124,7 @@
     $("which").textContent = chosen ? "Selected job" : came.length ? "Last job due" : "Next job due"
     const place = told?.lane ? "waiting for its lane’s turn" : !lined ? "pending by then"
       : `number ${waiting.filter((m) => !m.lane).indexOf(told) + 1} in line` + (hidden || waiting.some((m) => m.lane) ? " or later" : "")
-    const facts = told ? { ...told, due: `${both(told.at)}, ${told.kind == "maybe" ? "only if the previous run has finished" : told.at > now ? "in " + long(told.at - now) : place}` } : { job: "Nothing in the next 24 hours" }
+    const facts = told ? { ...told, due: `${both(told.at)}, ${told.kind == "maybe" ? told.what.replace("run,", "only") : told.at > now ? "in " + long(told.at - now) : place}` } : { job: "Nothing in the next 24 hours" }
     for (const k of ["job", "due", "score", "by", "id"]) say("mark-" + k, facts[k] ?? "–")
     if (facts.link) $("mark-id").href = facts.link
     else $("mark-id").removeAttribute("href")

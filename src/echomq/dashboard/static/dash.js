@@ -19,8 +19,8 @@
     beforeNodeMorphed: (node) => !node.matches?.("form.filter, [data-keep]"),
     beforeAttributeUpdated: (name) => name !== "checked" && name !== "open",
   };
-  // Don't update the page while rows are checked or text is selected, since rows could move.
-  const busy = () => main.querySelector(".pickable :checked") || String(getSelection());
+  // Any update can move rows, even one above their table. So the whole page waits while the reader is in a table.
+  const busy = () => main.toggleAttribute("data-held", !!(main.querySelector("table:is(:hover, :focus-within), .pickable :checked") || String(getSelection())));
 
   async function refresh() {
     try {
@@ -32,11 +32,12 @@
       unfinished = page.querySelector("#reading, #searching, #placeholder");
       if (busy() || page.getElementById("placeholder")) return;
       localize(fresh);
+      fresh.querySelector("#notes").prepend(...[...main.querySelectorAll(".said")].map((said) => said.cloneNode(true)));
       Idiomorph.morph(main, [...fresh.childNodes], { morphStyle: "innerHTML", callbacks });
       Idiomorph.morph(document.getElementById("places"), [...page.getElementById("places").childNodes], { morphStyle: "innerHTML" });
       document.dispatchEvent(new Event("refreshed"));
     } catch {
-      if (document.getElementById("lost")) return;
+      if (busy() || document.getElementById("lost")) return;
       const note = Object.assign(document.createElement("p"), { id: "lost", className: "note" });
       note.textContent = `The dashboard has not responded since ${heard.toLocaleString()}. The numbers shown are from that time. If your login has ended, reload the page.`;
       document.getElementById("notes").append(note);
@@ -49,14 +50,14 @@
     setTimeout(tick, unfinished ? SOON_MS : EVERY_MS);
   }
 
-  // A question is sent only once, because a double click would otherwise send its jobs twice. An action on very many
-  // jobs can take a minute, so its button shows that the request is under way.
+  // A page sends only one form, so that a double click acts once; dash.css keeps the second click from the next page.
+  // An action on very many jobs can take a minute, so its button shows that the request is under way.
   let answered = false;
   document.addEventListener("submit", (event) => {
     const { target, submitter } = event;
     if (target.method !== "post" || !submitter) return;
     if (answered) return event.preventDefault();
-    answered = target.matches(".question");
+    answered = true;
     const mark = (on) => ["data-working", "data-keep"].forEach((name) => submitter.toggleAttribute(name, on));
     const timer = setTimeout(mark, SOON_MS, true);
     const reset = () => { clearTimeout(timer); mark(false); answered = false; };
@@ -66,8 +67,17 @@
     else addEventListener("keydown", ({ key }) => key === "Escape" && reset());
   });
 
-  // Times in the filter are entered in the reader's zone, the same zone in which they are shown.
-  for (const zone of main.querySelectorAll(".filter [name=tz]")) zone.value ||= Intl.DateTimeFormat().resolvedOptions().timeZone;
+  // A form with a wrong value is the answer to a POST. This makes Back and a reload fetch its address instead.
+  if (location.pathname.match(/\/(ask|act)\/?$/)) history.replaceState(null, "", location.href);
+
+  // Times are typed in the reader's zone, the same zone in which they are shown. If the address has times in another
+  // zone, its filter shows them in UTC, so that they keep their meaning.
+  const zone = main.querySelector("[name=tz]"), ownZone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+  if (zone && zone.value !== ownZone) {
+    for (const [name, inUtc] of Object.entries(zone.dataset)) if (inUtc) zone.form[name].value = inUtc;
+    zone.value = ownZone;
+    document.getElementById("zone")?.replaceChildren(ownZone);
+  }
   localize(main);
   // A long flow scrolls sideways. Scroll to this page's job when the flow first appears, and when its width changes.
   let shownAtWidth = 0;

@@ -38,6 +38,8 @@ class Revival:
     """
     overlapping: dict[Place, Place]
     """The requested jobs that must wait for another run of a schedule. Each maps to the run that it belongs to."""
+    withdrawals: set[str]
+    """The ids of the jobs in these flows that were themselves cancelled or have expired."""
 
 
 def revival(chosen: Collection[Place], scope: Scope, wanted: Collection[str] = ()) -> Plan[Revival]:
@@ -61,7 +63,8 @@ def revival(chosen: Collection[Place], scope: Scope, wanted: Collection[str] = (
     withdrawn = {place for place in flows.withdrawn(reached, wanted) if jobs[place].dead}
     refused = {place: hopeless[place] for place in dead if place in hopeless}
     overlapping = {place: waiting[place] for place in dead if place in waiting}
-    return Revival(levels, along, cancelled, withdrawn, set(dead) - withdrawn - left.keys(), refused, overlapping)
+    failed, withdrawals = set(dead) - withdrawn - left.keys(), {place[1] for place in jobs if jobs[place].withdrawn}
+    return Revival(levels, along, cancelled, withdrawn, failed, refused, overlapping, withdrawals)
 
 
 class _Flows:

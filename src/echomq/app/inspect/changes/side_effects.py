@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import compress
 from typing import NamedTuple
 
-from echomq.app.inspect.changes.actions import Action, FoundJob, in_batches, overlap_note
+from echomq.app.inspect.changes.actions import WHY_REFUSED, Action, FoundJob, in_batches, overlap_note
 from echomq.app.inspect.changes.dead_flows import revival
 from echomq.app.inspect.changes.send_again import can_send_again
 from echomq.app.inspect.queue_names import Scope
@@ -14,6 +14,7 @@ from echomq.identity.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, together
 from echomq.protocol.views.handle_view import sleeps_or_receives
+from echomq.protocol.views.relatives import Place
 
 
 class SideEffects(NamedTuple):
@@ -24,6 +25,10 @@ class SideEffects(NamedTuple):
     """The jobs whose sleep or wait for a signal a promotion would end."""
     failed: int | None = None
     """If a retry would run cancelled or expired work, how many of the chosen jobs can be retried without that."""
+    withdrawals: Collection[str] = ()
+    """The ids of the cancelled and expired jobs in that work."""
+    unchanged: Collection[Place] = ()
+    """The chosen jobs that the action cannot change. The sentences say why."""
 
 
 def side_effects(action: Action, chosen: Sequence[FoundJob], scope: Scope) -> Plan[SideEffects]:
@@ -35,9 +40,9 @@ def side_effects(action: Action, chosen: Sequence[FoundJob], scope: Scope) -> Pl
             return SideEffects([sentence], in_waits)
     if action == "resend":
         can_resend = yield from in_batches(can_send_again(job.queue, job.id) for job in chosen)
-        if count := can_resend.count(False):
+        if lost := {job.place for job, can in zip(chosen, can_resend, strict=True) if not can}:
             why = "because the arguments were results of child jobs or are no longer kept"
-            return SideEffects([f"{counted(count, 'job')} cannot be sent again, {why}."])
+            return SideEffects([f"{counted(len(lost), 'job')} cannot be sent again, {why}."], unchanged=lost)
     if action == "retry":
         return (yield from _of_retry(chosen, scope))
     return SideEffects()
@@ -51,7 +56,8 @@ def _of_retry(chosen: Sequence[FoundJob], scope: Scope) -> Plan[SideEffects]:
     if count := len(found.withdrawn):
         sentences.append(f"This includes {counted(count, 'job')} of cancelled or expired work, which would run now.")
     if count := len(found.refused):
-        sentences.append(f"{counted(count, 'job')} cannot run again, because a child job was deleted.")
+        sentences.append(f"{counted(count, 'job')} cannot run again, because {WHY_REFUSED}.")
     if count := len(found.overlapping):
         sentences.append(overlap_note(count))
-    return SideEffects(sentences, failed=len(found.failed) if found.withdrawn else None)
+    failed = len(found.failed) if found.withdrawn else None
+    return SideEffects(sentences, (), failed, found.withdrawals, found.refused | found.overlapping)
