@@ -59,6 +59,7 @@ def test_every_form_shows_a_wrong_value_again_and_then_accepts_the_right_one(mq,
                 page = page.press(button, **dict.fromkeys(page.fields, ("",)) | right | {name: [WRONG]})
                 check_wrong_value(page, name)
                 assert all(page.fields[other] == right[other] for other in right.keys() - {name})
+            assert "none for no limit" not in page.text  # a lane would return to the rate of its jobs
             page = page.press(button, **(dict.fromkeys(page.fields, ("",)) | right if is_form else {}))
         assert (page.status, page.method, way.subject in page.message) == (200, "GET", True), do
         assert page.message in page.text

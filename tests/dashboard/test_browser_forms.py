@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from datetime import UTC, datetime
 
 import pytest
@@ -15,6 +14,8 @@ from support import shop, shop_stories
 from support.browser import IN_BROWSER, OVERFLOW, PHONE, browsing, check_looks, expect
 
 pytestmark = IN_BROWSER
+
+JOBS = (("mail", "dead"), ("orders", "scheduled"), ("reports", "awaiting_children"))
 
 
 @pytest.fixture
@@ -62,27 +63,36 @@ async def test_job_is_rescheduled_in_the_readers_zone(site):
     assert (await job.ainfo()).due == datetime(2040, 1, 4, tzinfo=UTC)
 
 
-async def test_no_page_scrolls_sideways_on_a_phone_or_with_large_text(server_url):
+@pytest.fixture
+def outage(server_url):
     with shop.lively(server_url) as mq, shop.outage(mq), serving(dashboard_wsgi(mq, allow=lambda _: "write")) as url:
-        await asyncio.to_thread(shop_stories.tell, mq)
-        (dead,) = (await mq.inspect.jobs("mail", state="dead").apage(size=1)).jobs
-        queries = {"job": f"?id={dead.id}", "schedule-info": "?queue=billing&name=subscriptions"}
-        paths = [path + queries.get(path, "") for path in PAGES]
-        paths += ["jobs?state=retrying", "jobs?since=soon", "ask?do=retry&state=dead", "ask?do=limit-lane&name=acme"]
-        paths += ["ask?do=set-queue&queue=mail&setting=keep_dead&value=1&sure=1"]
-        wrong = []
-        async with browsing(url, timezone_id="Europe/Berlin") as page:
-            tab = await page.context.new_cdp_session(page)
-            for path in paths:
-                await page.goto(url + path)
-                for text_size, width in ((16, 320), (24, 380), (32, 380), (24, 1100), (32, 1100)):
-                    await tab.send("Page.setFontSizes", {"fontSizes": {"standard": text_size, "fixed": text_size}})
-                    await page.set_viewport_size({"width": width, "height": 800})
-                    wrong += [(path, text_size, width)] * await page.evaluate(OVERFLOW)
-            assert wrong == []
+        shop_stories.tell(mq)
+        mq.schedule("digest").backfill(datetime(2025, 3, 1, tzinfo=UTC), datetime(2025, 3, 9, tzinfo=UTC))
+        yield url, [mq.inspect.jobs(queue, state=state).page(size=1).jobs[0].id for queue, state in JOBS]
 
-            await tab.send("Page.setFontSizes", {"fontSizes": {"standard": 16, "fixed": 13}})
-            await page.set_viewport_size(PHONE)
-            await page.goto("server")
-            assert await page.locator("#memory a", has_text="webhooks").evaluate("a => a.getClientRects().length") == 1
-            assert min(await page.locator("#places a").evaluate_all("all => all.map(a => a.offsetHeight)")) >= 44
+
+async def test_no_page_scrolls_sideways_on_a_phone_or_with_large_text(outage):
+    url, ids = outage
+    paths = [*PAGES, *(f"job?id={job_id}" for job_id in ids), "schedule-info?queue=mail&name=digest"]
+    paths += ["jobs?state=retrying", "jobs?since=soon", "ask?do=retry&state=dead", "ask?do=limit-lane&name=acme"]
+    paths += ["ask?do=set-queue&queue=mail&setting=keep_dead&value=1&sure=1"]
+    wrong = []
+    async with browsing(url, timezone_id="Europe/Berlin") as page:
+        tab = await page.context.new_cdp_session(page)
+
+        async def resize(text_size, width):
+            await tab.send("Page.setFontSizes", {"fontSizes": {"standard": text_size}})
+            await page.set_viewport_size({"width": width, "height": 800})
+
+        for path in paths:
+            await page.goto(url + path)
+            await page.evaluate("document.querySelectorAll('details').forEach((each) => { each.open = true })")
+            for size in ((16, 320), (24, 380), (32, 380), (24, 1100), (32, 1100)):
+                await resize(*size)
+                wrong += [(path, *size)] * await page.evaluate(OVERFLOW)
+        assert wrong == []
+
+        await resize(16, PHONE["width"])
+        await page.goto("server")
+        assert await page.locator("#memory a", has_text="webhooks").evaluate("a => a.getClientRects().length") == 1
+        assert min(await page.locator("#places a").evaluate_all("all => all.map(a => a.offsetHeight)")) >= 44

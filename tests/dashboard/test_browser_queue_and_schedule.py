@@ -9,6 +9,7 @@ from echomq.dashboard import dashboard_wsgi
 from echomq.dashboard.server import serving
 from echomq.protocol.verbs import admin, history
 from support.browser import IN_BROWSER, OVERFLOW, PHONE, browsing, check_looks, expect
+from support.pages import busy_workers
 
 pytestmark = IN_BROWSER
 
@@ -71,7 +72,13 @@ async def test_user_can_view_history_then_change_limits_and_pause_on_the_queue_p
         await expect(main).to_contain_text("Resumed the queue")
 
 
-async def test_schedule_can_be_opened_from_the_time_page_then_run_and_paused(site):
+@pytest.fixture
+def served(site):
+    with busy_workers(site[0]) as queues:
+        yield queues
+
+
+async def test_schedule_can_be_opened_from_the_time_page_then_run_and_paused(site, served):
     mq, url = site
     await kill_a_run(mq)
     await mq.jobs[JOB].options(queue="plain").every(hours=1, first_in=1_800, name="hourly").aregister("", "")
@@ -80,6 +87,8 @@ async def test_schedule_can_be_opened_from_the_time_page_then_run_and_paused(sit
         await page.goto("time")
         await expect(page.locator("#rows a")).to_have_text([QUEUE, SCHEDULE, "plain", "hourly"])
         await page.get_by_role("slider", name="now").press("End")
+        await expect(page.locator("#told")).to_contain_text(": 0 more due, 0 pending")  # only workers create runs
+        served += [QUEUE, "plain"]
         await expect(page.locator("#told")).to_contain_text(": 25 more due, 25 pending")
         await expect(page.locator("#rows b")).to_have_text(["1 pending", "24 pending"])
 
@@ -118,9 +127,9 @@ async def test_schedule_can_be_backfilled_from_its_page(site):
         await page.get_by_role("button", name=f"Backfill: {SCHEDULE}").click()
         await page.locator(".question input:focus").fill("2025-03-01")
         assert not await check_looks(page)
-        await page.get_by_label("Until (exclusive)").fill("2025-03-01 0:05")
+        await page.get_by_label("Until (exclusive").fill("2025-03-01 0:05")
         await page.keyboard.press("Enter")
         await expect(page.locator("h1")).to_have_text(f"Send 5 jobs for {SCHEDULE}?")
         assert not await check_looks(page)
         await page.get_by_role("button", name="Send 5 jobs").click()
-        await expect(page.locator("main")).to_contain_text("Sent 5 jobs for past scheduled times")
+        await expect(page.locator("main")).to_contain_text("Sent 5 jobs for past times of the schedule")

@@ -39,7 +39,7 @@ async def test_job_page_masks_step_values_and_can_skip_the_signal_wait(mq):
             assert await check_looks(page) == []
             await page.get_by_role("button", name="Continue without the signal").click()
             await page.get_by_role("button", name="Run").click()
-            await expect(page.get_by_text("Made 1 job due now.")).to_be_visible()
+            await expect(page.get_by_text("Made 1 job due now in")).to_be_visible()
     assert "signal" not in (await job.ainfo()).why
 
 

@@ -49,7 +49,7 @@ def test_clock_counts_no_runs_of_a_queue_without_workers(mq, queue, step):
     page = show(mq, "time")
     assert set(re.findall(r'data-kind="(\w+)"', page.source)) == {"maybe"}
     assert all(text in page.text for text in ("no worker", "run, if the queue has a worker by then"))
-    mq.run(workers.beat(queue, "busy", "{}"))
+    mq.run(workers.beat(queue, "w", "{}"))
     page = show(mq, "time")
     assert (set(re.findall(r'data-kind="(\w+)"', page.source)), "no worker</" in page.source) == ({"slot"}, False)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -65,7 +66,7 @@ def shared_browser() -> Iterator[asyncio.Runner]:
 async def browsing(url: str, **options: Any) -> AsyncIterator[Any]:
     """Open a page in a fresh profile. A script error, a missing file or a CSP violation fails the test.
 
-    The status 400 does not, because a form with a wrong value has it.
+    A page's own status does not, if it is that of a wrong value or of a deleted job.
     """
     complaints: list[str] = []
     usual = {"viewport": {"width": 1280, "height": 760}, "reduced_motion": "reduce", "timezone_id": "UTC"}
@@ -73,11 +74,16 @@ async def browsing(url: str, **options: Any) -> AsyncIterator[Any]:
     try:
         page.set_default_timeout(60_000)
         page.on("pageerror", lambda error: complaints.append(f"{page.url}: {error}"))
-        page.on("console", lambda line: line.type == "error" and complaints.append(f"{page.url}: {line.text}"))
+        page.on("console", lambda line: _is_complaint(line) and complaints.append(f"{page.url}: {line.text}"))
         yield page
     finally:
         await page.context.close()
-        assert not [text for text in complaints if "status of 400" not in text]
+        assert not complaints, complaints
+
+
+def _is_complaint(line: Any) -> bool:
+    is_page_status = re.search("status of 40[04]", line.text) and "/static/" not in line.location["url"]
+    return line.type == "error" and not is_page_status
 
 
 async def check_looks(page) -> list[str]:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from html.parser import HTMLParser
+from threading import Event, Thread
 from typing import Any
 from urllib.parse import parse_qs
 
-from echomq import EchoMQ, jobs, mint
+from echomq import EchoMQ, jobs, mint, workers
 from echomq.dashboard.request_response import Request
 from echomq.dashboard.site import Site
 
@@ -88,6 +91,25 @@ class Seen(HTMLParser):
 
 def show(mq: EchoMQ, path: str, **options: Any) -> Seen:
     return Seen(Site(mq, **options), f"/q/{path}")
+
+
+@contextmanager
+def busy_workers(mq: EchoMQ) -> Iterator[list[str]]:
+    """Yield a list. Each queue that is put into it soon has a live worker, which takes no job."""
+    queues, has_ended = list[str](), Event()
+
+    def beat() -> None:
+        while not has_ended.wait(0.05):
+            for queue in queues:
+                mq.run(workers.beat(queue, "busy", "{}"))
+
+    thread = Thread(target=beat)
+    thread.start()
+    try:
+        yield queues
+    finally:
+        has_ended.set()
+        thread.join()
 
 
 def kill_next(mq: EchoMQ, error: str) -> str:

@@ -11,6 +11,7 @@ from echomq.dashboard.markup import html
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import short
 from echomq.identity.times import format_duration
+from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.lane_rules import stored_rate
 from echomq.protocol.verbs import lanes
 
@@ -39,12 +40,8 @@ def set_limit(visit: Visit) -> Report:
 
 
 def set_rate(visit: Visit) -> Report:
-    rate = (
-        math.inf
-        if visit.param("exempt")
-        else _RATE.read(visit, lambda label, text: text and stored_rate(label, text) and text)
-    )
-    visit.mq.run(lanes.rate(visit.own_queue, visit.param("lane"), rate or None))
+    rate = math.inf if visit.param("exempt") else _RATE.read(visit, _checked_rate)
+    visit.mq.run(lanes.rate(visit.own_queue, visit.param("lane"), rate))
     return Report(1, f"Changed the rate of {visit.subject('lane')}.")
 
 
@@ -52,6 +49,14 @@ def pause(visit: Visit) -> Report:
     span_ms = _SPAN.read(visit, duration_ms)
     visit.mq.run(lanes.pause_for(visit.own_queue, visit.param("lane"), span_ms))
     return Report(1, f"Paused {visit.subject('lane')} for {format_duration(span_ms)}. Any longer pause still applies.")
+
+
+def _checked_rate(label: str, text: str) -> str:
+    try:
+        stored_rate(label, text := text or "none")
+    except InvalidInputError as error:  # for a lane, "none" returns to the rate of its jobs
+        raise InvalidInputError(str(error).removesuffix(", or none for no limit")) from None
+    return text
 
 
 def _question(visit: Visit, title: str, meaning: str, field: Field) -> Question:

@@ -14,7 +14,7 @@ from echomq.protocol.call import Plan
 from echomq.protocol.errors import ServerError
 
 _TITLE: Final = "Memory by queue"
-_COLUMNS: Final = {"Queue": "name", "Waiting jobs": "n", "Dead jobs": "n", "Results": "n", "Total": "n"}
+_COLUMNS: Final = {"Queue": "name", "Waiting jobs": "n", "Dead jobs": "n", "Results": "n", "Total": "n m"}
 
 
 def section(visit: Visit) -> Html:

@@ -96,6 +96,7 @@
 
     const inner = it.kind == "fixed" ? `Fixed(${python(it.base)})` : `Exponential(${python(it.base)}, ${python(it.cap)})`
     const code = $("code").textContent = `max_attempts=${it.tries}, backoff=${it.own ? it.own[+it.jitter] : it.jitter ? `Jitter(${inner})` : inner}`
+    $("whose").style.minHeight ||= $("whose").offsetHeight + "px" // a shorter text must not shift the drawing
     $("whose").textContent = code == (ownLine ??= code) ? caption : "The curve shows the settings that you have chosen. This does not affect any job."
     $("sum").textContent = it.tries == 1 ? "Gives up at once" : `Gives up after ${it.own && it.is_estimate ? "about " : ""}${long(sum)}` +
       (it.jitter ? ` at most, ${long(sum / 2)} on average` : "")
