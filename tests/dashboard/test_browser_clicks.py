@@ -1,7 +1,4 @@
-"""A click acts once and on what it showed, and Back and a reload always work.
-
-ECHOMQ_TEST_FIREFOX=/usr/bin/firefox runs these tests in Firefox.
-"""
+"""A click acts once and on what it showed, and Back and a reload always work. These tests also run in Firefox."""
 
 from __future__ import annotations
 

@@ -87,7 +87,7 @@ async def test_no_page_scrolls_sideways_on_a_phone_or_with_large_text(outage):
         for path in paths:
             await page.goto(url + path)
             await page.evaluate("document.querySelectorAll('details').forEach((each) => { each.open = true })")
-            for size in ((16, 320), (24, 380), (32, 380), (24, 1100), (32, 1100)):
+            for size in ((16, 320), (16, 360), (24, 380), (32, 380), (24, 1100), (32, 1100)):
                 await resize(*size)
                 wrong += [(path, *size)] * await page.evaluate(OVERFLOW)
         assert wrong == []

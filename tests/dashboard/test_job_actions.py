@@ -55,6 +55,14 @@ def test_retry_all_runs_only_the_withdrawn_work_that_its_question_knew(mq):
     assert "single" not in scene.work()
 
 
+def test_address_cannot_make_the_focused_button_run_withdrawn_work(mq, step):
+    dead(mq, "boom")
+    (cancelled := step.enqueue()).cancel()
+    question = show(mq, f"ask?do=retry&state=dead&wanted={cancelled.id}")
+    question.press(question.focus)
+    assert cancelled.state() is State.DEAD
+
+
 def test_retry_runs_no_more_withdrawn_jobs_than_its_form_can_list(mq, step, monkeypatch):
     monkeypatch.setattr("echomq.dashboard.job_actions._MAX_WANTED", 2)
     for _ in range(3):

@@ -22,6 +22,8 @@ SATURDAY = datetime(2027, 3, 27, 12, tzinfo=ZoneInfo("Europe/Berlin"))
         ("6 PM", "03-27T18:00+01"),
         ("12am", "03-28T00:00+01"),
         ("9:00", "03-28T09:00+02"),
+        ("18:00:00 CET (17:00 UTC)", "03-27T18:00+01"),
+        ("2027-03-28 09:00:00 GMT+2 (07:00 UTC)", "03-28T09:00+02"),
         ("11:30 UTC", "03-27T11:30Z"),
         ("today 9:00", "03-27T09:00+01"),
         (" Tomorrow  at 9:00:30", "03-28T09:00:30+02"),
@@ -53,3 +55,8 @@ def test_parse_instant_accepts_clock_times_weekdays_and_dates(text: str, meant: 
 def test_parse_instant_rejects_invalid_and_ambiguous_times(text: str, says: str) -> None:
     with pytest.raises(InvalidInputError, match=says):
         parse_instant("--at", text, SATURDAY)
+
+
+def test_time_that_the_dashboard_has_printed_in_another_zone_is_refused():
+    with pytest.raises(InvalidInputError, match=r"not a time in Europe/Berlin: .* '09:00 UTC'"):
+        parse_instant("when", "18:00:00 GMT+9 (09:00 UTC)", SATURDAY)

@@ -12,13 +12,21 @@ from echomq.identity.errors import InvalidInputError
 
 @pytest.mark.parametrize(
     ("text", "ms"),
-    [("500ms", 500), ("90s", 90_000), ("15m", 900_000), ("2h", 7_200_000), ("1.5h", 5_400_000), ("1d12h", 129_600_000)],
+    [
+        ("500ms", 500),
+        ("90s", 90_000),
+        ("15m", 900_000),
+        ("2h", 7_200_000),
+        ("1.5h", 5_400_000),
+        ("1d 12h", 129_600_000),
+        ("1d12h", 129_600_000),
+    ],
 )
 def test_parse_duration_accepts_units_fractions_and_combinations(text: str, ms: int) -> None:
     assert times.parse_duration("--x", text) == ms
 
 
-@pytest.mark.parametrize("text", ["", "5", "h", "1h 5m", "-1s", "٣s", "1e3s", "nan"])
+@pytest.mark.parametrize("text", ["", "5", "h", "1h  5m", "1h ", "-1s", "٣s", "1e3s", "nan"])
 def test_parse_duration_rejects_invalid_text(text: str) -> None:
     with pytest.raises(InvalidInputError, match="15m, 2h"):
         times.parse_duration("--x", text)

@@ -215,7 +215,7 @@ class Inspect:
 
         Args:
             queue: The queue to search. Default: all.
-            state: A `State`, its text, `"retrying"`, or `"failed"`, which is dead but neither cancelled nor expired.
+            state: A `State`, its text, `"retrying"`, or `"failed"`, which is dead, but not of a cancel or an expiry.
                 Default: active, pending, scheduled and dead jobs. To find others, ask for `"completed"`, which needs
                 `keep_info`, or for `"awaiting_children"`.
             name: A job, or its full name.

@@ -44,6 +44,8 @@ _SEARCH_WAIT_S: Final = 0.03
 """How long a page waits for a search, measured from when the page requests it."""
 _PING_TIMEOUT_S: Final = 1.0
 """How long an action waits for the server to respond to a connectivity check."""
+_ONLY_POSTED: Final = ("wanted", "exempt")
+"""The parameters that a second button sends. In a question's address, they would change what the first one does."""
 _EXACT: Final = ("name", "signal")
 """The parameters that keep the spaces at their ends, because links and buttons pass stored names in them."""
 
@@ -123,7 +125,7 @@ class Visit:
 
     def values(self, name: str) -> Sequence[str]:
         """Return all values of a repeated field."""
-        return self.request.form.get(name) or self.request.query.get(name, ())
+        return self.request.form.get(name) or (() if name in _ONLY_POSTED else self.request.query.get(name, ()))
 
     def number(self, name: str) -> int | None:
         """Return an integer parameter from the form or the query string, or None if it is empty."""

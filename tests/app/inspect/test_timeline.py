@@ -131,7 +131,7 @@ def test_a_job_without_steps_stores_nothing_for_its_timeline(mq):
     assert ("runs" in row(job), row(job)["tries"].count(b"\t")) == (False, 6)
     job.retry()
     burst(mq)
-    assert [each for each in story(job) if "attempt" in each] == ["earlier attempt!"] * 2 + ["attempt 1!"]
+    assert [each for each in story(job) if each.endswith("!")] == ["earlier attempt!"] * 2 + ["attempt 1!"]
 
 
 def test_timeline_shows_the_count_of_dropped_attempts(mq):

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from echomq import EchoMQ, jobs
+from echomq import EchoMQ, jobs, workers
 from echomq.app.schedules.upcoming import MOST_MARKS, MOST_PENDING, Part, timelines
 
 
@@ -61,6 +61,8 @@ def test_timeline_predicts_at_most_one_pending_run_for_a_non_overlapping_schedul
 
     job.every(minutes=1, name="free").register()
     job.every(minutes=1, name="single", overlap=overlap).register()
+    assert most_pending() == {"free": 0, "single": 0}  # only workers create runs
+    job.mq.run(workers.beat(queue, "busy", "{}"))
     assert most_pending() == {"free": None, "single": 1}
     job.mq.schedule("single").run_now()
     assert most_pending()["single"] == 0

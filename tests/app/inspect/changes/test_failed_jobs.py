@@ -107,7 +107,8 @@ def test_error_filter_selects_a_cancelled_job_through_the_error_of_its_ancestor(
     leaf.cancel("outage")
     burst(mq)
     found = mq.inspect.jobs(state=state, text="name=top", error=error)
-    assert (found.count(), found.retry(), leaf.state()) == (1, retried, State.PENDING if retried else State.DEAD)
+    assert found.count() == (state == "dead")  # a flow that died of a cancel has not failed
+    assert (found.retry(), leaf.state()) == (retried, State.PENDING if retried else State.DEAD)
 
 
 def test_discarded_and_stalled_jobs_count_as_failed(mq, fail, caplog):
@@ -144,8 +145,8 @@ def test_job_that_died_of_a_cancelled_gathered_child_is_skipped(mq, fail):
     burst(mq)
     assert mq.inspect.jobs(name=fail).cancel() == 1
     burst(mq)
-    assert [job.id for job in mq.inspect.jobs(state="failed")] == [parent.id]
-    assert mq.inspect.jobs(state="failed").retry() == 0
+    assert (parent.state(), list(mq.inspect.jobs(state="failed"))) == (State.DEAD, [])
+    assert mq.inspect.jobs(state="dead").retry() == 0
 
 
 def test_failed_job_whose_child_was_deleted_is_skipped(mq, fail, caplog):
