@@ -32,6 +32,7 @@ def mq(server, queue):
 def error_beside(page, name):
     """Return the label of the wrong field and the error that follows it."""
     assert (page.status, page.focus, page.source.count("aria-invalid")) == (400, name, 1)
+    assert page.source.count('id="mistake"') == 1
     field = rf'<label><span>([^<]*)</span><\w+ name="{name}"[^>]* aria-invalid(?:(?!<label).)*id="mistake"[^>]*>([^<]*)'
     return map(unescape, re.search(field, page.source, re.DOTALL).groups())
 
@@ -89,6 +90,7 @@ def test_every_filter_shows_a_wrong_value_again_and_keeps_the_other_parameters(m
                 check_wrong_value(page, name)
                 assert re.findall(r'type="hidden" name="(state|page)" value="(\w+)', page.source) == [("state", "dead")]
                 refused.add(name)
+    assert [show(mq, path).focus for path in ("jobs", "failures")] == ["", ""]
     assert refused == {"queue", "since", "until", "waits_for"}
     label, error = error_beside(show(mq, "jobs?since=1h&until=2h"), "until")
     assert (label, "since must be earlier than until" in error) == ("Until", True)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from echomq import EchoMQ, State, flow, jobs
+from echomq import EchoMQ, State, flow, jobs, may_fail
 from echomq.dashboard.site import Site
 from support.apps import burst
-from support.outage_scenes import DeadJobs
-from support.pages import Seen, dead, show
+from support.outage_scenes import DeadJobs, Orders
+from support.pages import Seen, dead, kill_next, show
 
 
 @pytest.fixture
@@ -114,6 +114,19 @@ def test_answer_gives_the_reason_for_a_job_that_has_changed_since_the_question(m
     assert (retried.state(), running.state(), "meantime" in message) == (State.PENDING, State.ACTIVE, False)
 
 
+def test_waiting_job_can_be_cancelled_whatever_its_error_and_however_old_its_page(mq, queue):
+    orders = Orders(mq)
+    (waits,) = orders.retrying("recovers")
+    other = orders.order.enqueue("other")
+    claimed = mq.run(jobs.claim(queue))
+    mq.run(
+        jobs.retry(queue, other.id, claimed.token, delay_ms=3_600_000, max_attempts=3, error="cancelled by the bank")
+    )
+    page = show(mq, "jobs")
+    orders.recover(waits)
+    assert page.press("Cancel selected", job=page.boxes).buttons == ["Cancel 2 jobs"]
+
+
 def test_job_that_is_already_due_cannot_be_run_now(mq, queue, step):
     job = step.after(hours=1).enqueue()
     page = show(mq, f"job?id={job.id}")
@@ -151,6 +164,12 @@ def test_flow_with_a_deleted_child_offers_no_retry_and_says_why(mq, step):
         assert (question.status, question.buttons, why in question.text) == (200, [], True)
     forced = Seen(Site(mq), "/q/act?do=retry", {"job": [f"dead {parent.queue} {parent.id} 0"]})
     assert (why in forced.message, "EMQ" in forced.message, "meantime" in forced.message) == (True, False, False)
+
+
+def test_child_that_may_fail_is_retried_without_a_question(mq, step):
+    _, child = flow(step.s(), [may_fail(step.s())]).enqueue()
+    kill_next(mq, "boom")
+    assert show(mq, f"job?id={child.id}").press("Retry").message.startswith("1 job will run again")
 
 
 def test_job_whose_own_id_was_taken_offers_no_retry(mq, step):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from datetime import UTC, datetime
 from html import unescape
 
 import pytest
@@ -37,9 +38,9 @@ def test_tab_all_finds_parents_without_scanning_the_keys(start_server):
         page = Seen(site, "/q/jobs?queue=default&name=report")
         assert sorted(key.split()[2] for key in page.boxes + page.press("Next").boxes) == parents
         assert "cmdstat_scan" not in str(mq.connection().execute("INFO", "commandstats"))
-        mq.connection().execute("ZREM", keys("default").flow_parents, *parents[1:])  # as another client leaves them
+        mq.connection().execute("DEL", keys("default").flow_parents)  # as another client leaves them
         assert [len(show(mq, f"jobs?name=report&state={state}").boxes) for state in ("", "awaiting_children")] == [
-            1,
+            0,
             50,
         ]
 
@@ -51,7 +52,10 @@ def test_clock_counts_no_runs_of_a_queue_without_workers(mq, queue, step):
     assert all(text in page.text for text in ("no worker", "run, if the queue has a worker by then"))
     mq.run(workers.beat(queue, "w", "{}"))
     page = show(mq, "time")
-    assert (set(re.findall(r'data-kind="(\w+)"', page.source)), "no worker</" in page.source) == ({"slot"}, False)
+    assert set(re.findall(r'data-kind="(\w+)"', page.source)) == {"slot"}
+    assert not any(text in page.source for text in ("no worker<", "cannot be read"))
+    step.every(minutes=10, name="often", overlap="skip").register()
+    assert "run, if the previous one has finished" in show(mq, "time").text
 
 
 def test_workers_and_lanes_say_how_many_more_jobs_they_run(mq, queue):
@@ -73,6 +77,15 @@ def test_workers_and_lanes_say_how_many_more_jobs_they_run(mq, queue):
     mq.enqueue_many(look.s() for _ in range(10))
     Worker(mq, concurrency=10, burst=True).run()
     assert ("and 2 more" in seen[-2].text, "and 7 more" in seen[-1].text) == (True, True)
+
+
+def test_overview_has_a_filter_if_it_is_filtered_or_has_several_pages(start_server):
+    with EchoMQ(start_server().url) as mq:
+        step = mq.job(name="step")(lambda: None)
+        step.enqueue()
+        assert (show(mq, "").fields, show(mq, "?queue=default").fields) == ({}, {"queue": ["default"]})
+        mq.enqueue_many(step.options(queue=f"q{n}").s() for n in range(50))
+        assert show(mq, "").fields == {"queue": [""]}
 
 
 def test_workers_page_names_its_filter(mq, queue):
@@ -104,7 +117,9 @@ def test_ended_schedule_is_not_said_to_run_again(mq, queue, step):
 
 def test_unreadable_schedule_has_no_buttons(mq, queue, step):
     step.cron("0 3 * * *", name="nightly").register()
+    mq.schedule("nightly").backfill(datetime(2025, 3, 1, tzinfo=UTC), datetime(2025, 3, 2, tzinfo=UTC))
     mq.connection().execute("DEL", keys(queue).cron_record("nightly"))
+    assert show(mq, "schedule-info?name=nightly").buttons == []
     assert show(mq, "schedules").buttons == ["Filter"]
 
 
@@ -126,11 +141,14 @@ def test_box_of_a_flows_completed_jobs_leads_to_them_or_says_why_not(mq, keep_in
     (url,) = re.findall(r'class="count" href="([^"]+)', show(mq, f"job?id={parent.id}").source)
     listed = Seen(Site(mq), url)
     assert (len(listed.boxes), "kept only with keep_info" in listed.text) == (12, True)
+    assert "keep_info" not in show(mq, "jobs").text + show(mq, "jobs?state=dead").text
+    assert "only if keep_info is set" in show(mq, "jobs?state=completed").text
     Worker(mq, queues=[mq.default_queue], burst=True).run()
     (url,) = re.findall(r'class="count" href="([^"]+)', show(mq, f"job?id={parent.id}").source)
     listed = Seen(Site(mq), unescape(url))
     assert (len(listed.boxes), "only if keep_info is set" in listed.text) == ((12, False) if keep_info else (0, True))
     assert "are not included" not in listed.text
+    assert "keep_info" not in show(mq, f"jobs?parent={parent.id}").text
 
 
 def test_timeline_names_the_time_that_a_job_lay_dead(mq):
