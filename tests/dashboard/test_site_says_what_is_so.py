@@ -9,7 +9,7 @@ from html import unescape
 
 import pytest
 
-from echomq import EchoMQ, Worker, flow, workers
+from echomq import EchoMQ, Worker, flow, jobs, mint, workers
 from echomq.dashboard.site import Site
 from echomq.protocol.keys import keys
 from support.apps import burst
@@ -84,7 +84,8 @@ def test_overview_has_a_filter_if_it_is_filtered_or_has_several_pages(start_serv
         step = mq.job(name="step")(lambda: None)
         step.enqueue()
         assert (show(mq, "").fields, show(mq, "?queue=default").fields) == ({}, {"queue": ["default"]})
-        mq.enqueue_many(step.options(queue=f"q{n}").s() for n in range(50))
+        for n in range(50):
+            mq.run(jobs.enqueue(f"q{n}", mint(), "{}"))
         assert show(mq, "").fields == {"queue": [""]}
 
 
