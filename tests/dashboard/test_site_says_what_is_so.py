@@ -49,11 +49,14 @@ def test_clock_counts_no_runs_of_a_queue_without_workers(mq, queue, step):
     step.every(minutes=10, name="often", first_in=0).register()
     page = show(mq, "time")
     assert set(re.findall(r'data-kind="(\w+)"', page.source)) == {"maybe"}
-    assert all(text in page.text for text in ("no worker", "run, if the queue has a worker by then"))
+    assert all(text in page.source for text in (">no worker<", "run, if the queue has a worker by then"))
+    delayed = step.after(hours=1).enqueue()
+    assert '<td class="m">job</td>' in show(mq, "time").source
+    delayed.remove()
     mq.run(workers.beat(queue, "w", "{}"))
     page = show(mq, "time")
     assert set(re.findall(r'data-kind="(\w+)"', page.source)) == {"slot"}
-    assert not any(text in page.source for text in ("no worker<", "cannot be read"))
+    assert not any(text in page.source for text in ("no worker<", "cannot be read", ">paused<"))
     step.every(minutes=10, name="often", overlap="skip").register()
     assert "run, if the previous one has finished" in show(mq, "time").text
 
@@ -144,12 +147,13 @@ def test_box_of_a_flows_completed_jobs_leads_to_them_or_says_why_not(mq, keep_in
     assert (len(listed.boxes), "kept only with keep_info" in listed.text) == (12, True)
     assert "keep_info" not in show(mq, "jobs").text + show(mq, "jobs?state=dead").text
     assert "only if keep_info is set" in show(mq, "jobs?state=completed").text
+    assert "are not included" not in show(mq, f"jobs?state=completed&parent={parent.id}").text
     Worker(mq, queues=[mq.default_queue], burst=True).run()
     (url,) = re.findall(r'class="count" href="([^"]+)', show(mq, f"job?id={parent.id}").source)
     listed = Seen(Site(mq), unescape(url))
     assert (len(listed.boxes), "only if keep_info is set" in listed.text) == ((12, False) if keep_info else (0, True))
     assert "are not included" not in listed.text
-    assert "keep_info" not in show(mq, f"jobs?parent={parent.id}").text
+    assert "keep_info" not in show(mq, f"jobs?parent={parent.id}").text + show(mq, "jobs?state=completed&name=x").text
 
 
 def test_timeline_names_the_time_that_a_job_lay_dead(mq):
