@@ -106,7 +106,7 @@ def perform(visit: Visit) -> Report:
     given: dict[str, Any] = {setting: "none" if value is None else value}
     visit.mq.queue(visit.own_queue).set(**given)
     later = (
-        " While the queue has a worker, the jobs beyond it go within about 30 seconds." if visit.param("sure") else ""
+        " While the queue has a worker, it deletes the excess within about 30 seconds." if visit.param("sure") else ""
     )
     return Report(1, f"Changed the limit “{_LIMITS[setting].name}” of the queue {short(visit.own_queue)}.{later}")
 
@@ -123,11 +123,10 @@ def _value(visit: Visit) -> int | str | timedelta | None:
             return None
         if setting == "keep_dead_for":
             return text if text == "default" else duration_ms(label, text) * MS
-        return (
-            parse_rate(text, label) and text
-            if setting == "rate"
-            else whole_number(label, text, int(setting == "ceiling"))
-        )
+        if setting == "rate":
+            parse_rate(text, label)
+            return text
+        return whole_number(label, text, least=1 if setting == "ceiling" else 0)
 
     if not visit.values("value"):
         raise InvalidInputError("the parameter value is missing: pass a limit, or an empty value for no limit")
