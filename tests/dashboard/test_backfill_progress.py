@@ -9,6 +9,7 @@ import pytest
 
 from echomq import EchoMQ, Snooze, current_job
 from echomq.cli import program
+from echomq.protocol.keys import keys
 from echomq.protocol.verbs.jobs import claim
 from support.apps import burst
 from support.pages import show
@@ -73,6 +74,15 @@ def test_each_time_shows_only_its_latest_outcome(mq):
         assert f"3 times: {summary}" in page.text
     assert listed(page) == [("03", "dead"), ("01", "completed"), ("02", "completed")]
     assert not any(text in page.text for text in ("are listed", "Show lane"))
+
+
+def test_backfill_succeeds_even_if_it_cannot_be_recorded(mq, queue, caplog):
+    schedule = mq.job(name="report")(lambda: None).cron("0 6 * * *", name="sales", paused=True)
+    schedule.register()
+    mq.connection().execute("SET", keys(queue).backfills("sales"), "not a list")
+    assert len(schedule.backfill(datetime(2025, 3, 1, tzinfo=UTC), datetime(2025, 3, 3, tzinfo=UTC))) == 2
+    assert ("the dashboard will not show it" in caplog.text, show(mq, PAGE).status) == (True, 200)
+    mq.connection().execute("DEL", keys(queue).backfills("sales"))
 
 
 def test_running_and_deleted_runs_are_told_apart_and_the_lane_names_its_backfill(mq, queue):

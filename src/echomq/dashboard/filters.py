@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from echomq.app.inspect.searching.time_range import ANY_TIME
 from echomq.dashboard.forms.fields import Field
 from echomq.dashboard.job_filter import SINCE, UNTIL, WAITS_FOR, chosen_times
 from echomq.dashboard.markup import Html, html, join
@@ -35,7 +36,7 @@ def _zone_field(visit: Visit) -> Html:
     dash.js replaces the zone with the reader's. If the two differ, it puts these texts into the fields, so that only
     newly typed times are read in the reader's zone.
     """
-    times = None if visit.mistake else chosen_times(visit)
-    ends = (end and not end.ago and utc_datetime(end.ms) for end in (times and times.since, times and times.until))
+    times = ANY_TIME if visit.mistake else chosen_times(visit)
+    ends = (end and not end.ago and utc_datetime(end.ms) for end in (times.since, times.until))
     texts = (f"{at:%Y-%m-%d %H:%M:%S.%f}"[:-3].removesuffix(".000") + " UTC" if at else "" for at in ends)
     return html('<input type="hidden" name="tz" value="{}" data-since="{}" data-until="{}">', visit.param("tz"), *texts)
