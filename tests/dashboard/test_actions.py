@@ -137,6 +137,28 @@ def test_address_of_an_action_without_a_question_changes_nothing(mq, queue):
     assert not mq.queue(queue).info().paused
 
 
+@pytest.mark.parametrize(
+    ("path", "form"),
+    [
+        ("ask?do=remove", {"text": [""]}),
+        ("ask?do=remove", {"name": [" "]}),
+        ("act?do=pause-queue", {"queue": [""]}),
+        ("act?do=pause-queue", {"queue": [" "]}),
+        ("ask?do=run-schedule&queue=a", {"name": [""]}),
+    ],
+)
+def test_blank_field_is_refused_before_any_question_or_change(server, path, form):
+    with EchoMQ(server.url, prefix="shop") as mq:
+        page = Seen(Site(mq), f"/q/{path}", form)
+    assert (page.status, "is empty" in page.text) == (400, True)
+
+
+def test_schedule_whose_name_is_a_space_can_be_paused(mq):
+    mq.job(name="report")(lambda: None).cron("0 3 * * *", name=" ").register()
+    show(mq, "schedules").press("Pause")
+    assert mq.schedule(" ").info().paused
+
+
 def test_limit_that_deletes_jobs_says_when_and_its_question_leads_back_to_the_typed_value(mq, queue):
     dead(mq, "boom")
     question = show(mq, f"ask?do=set-queue&queue={queue}&setting=keep_dead").press("Set the limit", value=["0"])

@@ -166,6 +166,30 @@ def test_flow_with_a_deleted_child_offers_no_retry_and_says_why(mq, step):
     assert (why in forced.message, "EMQ" in forced.message, "meantime" in forced.message) == (True, False, False)
 
 
+@pytest.mark.parametrize(("button", "state"), [("Delete", State.ABSENT), ("Cancel", State.DEAD)])
+def test_action_on_the_tab_all_covers_a_whole_flow_across_queues(mq, queue, step, button, state):
+    members = list(flow(step.options(queue=f"{queue}-other").s(), [flow(step.s(), [step.s(), step.s()])]).enqueue())
+    message = show(mq, "jobs").press(f"{button} all").press(f"{button} 4 jobs").message
+    burst(mq)
+    assert ([job.state() for job in members], "4 jobs in 2 queues" in message) == ([state] * 4, True)
+
+
+@pytest.mark.slow
+def test_selection_and_backfill_work_on_a_cluster(cluster, queue):
+    names = [f"{queue}-{n}" for n in range(6)]
+    with EchoMQ(cluster.url, default_queue=queue, queues=names) as mq:
+        step = mq.job(name="step")(lambda: None)
+        mq.enqueue_many(step.options(queue=name).s() for name in names)
+        page = show(mq, "jobs")
+        question = page.press("Delete selected", job=page.boxes)
+        assert question.press("Delete 6 jobs").message == "Deleted 6 jobs in 6 queues."
+        step.cron("0 6 * * *", name="sales", paused=True).register()
+        form = show(mq, "schedule-info?name=sales").press("Backfill")
+        form.press("Preview", **{"from": ["2025-03-01"], "to": ["2025-03-03"]}).press("Send 2 jobs")
+        burst(mq)
+        assert "2 times: 2 completed." in show(mq, "schedule-info?name=sales").text
+
+
 def test_child_that_may_fail_is_retried_without_a_question(mq, step):
     _, child = flow(step.s(), [may_fail(step.s())]).enqueue()
     kill_next(mq, "boom")

@@ -48,6 +48,11 @@ def queues(visit: Visit) -> Sequence[QueueInfo]:
     return visit.read(("queues", visit.queue), read)
 
 
+def paused(visit: Visit) -> set[str]:
+    """Return the names of the paused queues."""
+    return {queue.name for queue in queues(visit) if queue.paused}
+
+
 def active(visit: Visit) -> Sequence[JobInfo]:
     """Return the active jobs, the longest running first."""
     names = [queue.name for queue in queues(visit) if queue.active]

@@ -43,7 +43,7 @@ def page(visit: Visit) -> Page:
     wanted = text if large else ""
     all_lanes, active = visit.read(("lanes", visit.queue, large, wanted), lambda: _read(queues, large, wanted))
     form = filter_form(visit)
-    paused = {queue.name for queue in shared_reads.queues(visit) if queue.paused}
+    paused = shared_reads.paused(visit)
     if not all_lanes and not large:
         why = "No lanes are in use. With one lane per customer, no customer waits behind another's backlog:"
         return Page("Lanes", form + page_parts.empty(why, 'send.options(lane="acme").enqueue("ada@example.org")'))

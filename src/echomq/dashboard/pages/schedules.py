@@ -44,6 +44,7 @@ def page(visit: Visit) -> Page:
     places, pager = page_parts.paged(visit, range(total))
     listed = [found[at] for at in places if at < len(found)]
     shown = _infos(visit, _with_records(visit, listed) if is_brief else listed)
+    paused = shared_reads.paused(visit)
     rows = {
         (schedule.queue, schedule.kind, schedule.name): [
             html(
@@ -53,7 +54,7 @@ def page(visit: Visit) -> Page:
                 page_parts.queue_link(visit, schedule.queue),
             ),
             _timing(schedule),
-            next_run(visit, schedule, _paused_queues(visit)),
+            next_run(visit, schedule, paused),
             html('<span class="unit soft">Last run: </span>') + _last_run(visit, schedule),
             buttons(visit, schedule),
         ]
@@ -68,11 +69,12 @@ def page(visit: Visit) -> Page:
 def brief(visit: Visit, most: int) -> Html:
     """Return a table of the next schedules to run, for the overview page. Those whose last run failed come first."""
     coming = _infos(visit, shared_reads.recurring(visit, page_parts.ROWS)[0][: page_parts.ROWS])
+    paused = shared_reads.paused(visit)
     rows = {
         (schedule.queue, schedule.kind, schedule.name): [
             page_parts.schedule_link(visit, schedule.queue, schedule.name),
             _last_run(visit, schedule),
-            next_run(visit, schedule, _paused_queues(visit)),
+            next_run(visit, schedule, paused),
         ]
         for schedule in sorted(coming, key=lambda schedule: not (schedule.last_died or schedule.last_retrying))[:most]
     }
@@ -87,10 +89,6 @@ def buttons(visit: Visit, schedule: ScheduleInfo) -> Html:
     params = {"queue": schedule.queue, "name": schedule.name}
     run = page_parts.button(visit, "Run now", schedule.name, "ask", "run-schedule", **params)
     return run + page_parts.pause_button(visit, "schedule", schedule.name, paused=schedule.paused, **params)
-
-
-def _paused_queues(visit: Visit) -> set[str]:
-    return {queue.name for queue in shared_reads.queues(visit) if queue.paused}
 
 
 def _names(schedule: ListedSchedule) -> str:
