@@ -24,7 +24,7 @@ async def test_unstarted_jobs_are_released_without_a_failure_when_jobs_turn_slow
     go = asyncio.Event()
 
     async def handler(_: Claimed) -> None:
-        if not waiting and len(unstarted := consumer._slots.unstarted) > 2:
+        if not waiting and len(unstarted := list(consumer._slots.unstarted)) > 2:
             waiting.extend(each.job.id for each in unstarted[2:])
         if waiting:
             await go.wait()
@@ -47,7 +47,7 @@ async def test_blocked_loop_releases_unstarted_jobs_and_extends_the_cooldown(sce
     blocked_until: list[float] = []
 
     async def handler(_: Claimed) -> None:
-        if not waiting and len(unstarted := consumer._slots.unstarted) > 2:
+        if not waiting and len(unstarted := list(consumer._slots.unstarted)) > 2:
             waiting.extend(each.job.id for each in unstarted[2:])
             time.sleep(0.3)
             blocked_until.append(time.monotonic())

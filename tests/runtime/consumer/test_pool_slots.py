@@ -14,7 +14,8 @@ import pytest
 from echomq.protocol.replies import Claimed
 from echomq.runtime import Bury, Consumer, SharedConcurrency
 from echomq.runtime.consumer.handler_runner import InThread, Router
-from echomq.runtime.consumer.pool_slots import PoolSlots
+from echomq.runtime.consumer.line import Line
+from echomq.runtime.consumer.shared_concurrency import Budget, PoolSlots
 from support.consumer_scene import ConsumerScene, Lockstep, until
 from support.servers import Server
 
@@ -30,7 +31,7 @@ def scenes(server: Server, queue: str) -> Iterator[list[ConsumerScene]]:
 
 
 async def serve(
-    stack: AsyncExitStack, scene: ConsumerScene, handler: object, budget: SharedConcurrency, weight: int = 1
+    stack: AsyncExitStack, scene: ConsumerScene, handler: object, budget: Budget, weight: int = 1
 ) -> Consumer:
     consuming = scene.consuming(handler, concurrency=SLOTS, beat_ms=60_000, budget=budget, weight=weight)
     return await stack.enter_async_context(consuming)
@@ -41,10 +42,10 @@ async def test_queues_using_the_process_pool_share_its_slots_and_other_queues_ge
     scenes: list[ConsumerScene], strict: bool
 ) -> None:
     worker = SharedConcurrency(SLOTS, strict=strict)
-    pool, go = PoolSlots(worker, 2, strict=strict), asyncio.Event()
-    running, most = Counter[SharedConcurrency](), Counter[str]()
+    pool, go = PoolSlots(worker, Line(2, strict=strict)), asyncio.Event()
+    running, most = Counter[Budget](), Counter[str]()
 
-    async def handler(budget: SharedConcurrency, _: Claimed) -> None:
+    async def handler(budget: Budget, _: Claimed) -> None:
         running[budget] += 1
         most["pool"], most["all"] = max(most["pool"], running[pool]), max(most["all"], running.total())
         await go.wait()
@@ -68,7 +69,7 @@ async def test_queues_using_the_process_pool_share_its_slots_and_other_queues_ge
 async def test_weights_and_a_strict_order_divide_the_pool(
     scenes: list[ConsumerScene], processes: int, strict: bool, share: int
 ) -> None:
-    pool, steps = PoolSlots(SharedConcurrency(SLOTS, strict=strict), processes, strict=strict), Lockstep()
+    pool, steps = PoolSlots(SharedConcurrency(SLOTS, strict=strict), Line(processes, strict=strict)), Lockstep()
 
     async def handler(weight: int, _: Claimed) -> None:
         await steps.job(weight)
@@ -86,7 +87,7 @@ async def test_a_timed_out_thread_holds_a_slot_of_the_worker_but_no_process(scen
     router = Router(lambda _: InThread(freed.wait, 1, lambda: Bury("late")))
     scenes[0].enqueue(count=SLOTS + 1)
     async with AsyncExitStack() as stack:
-        consumer = await serve(stack, scenes[0], router, PoolSlots(SharedConcurrency(SLOTS), 1, strict=False))
+        consumer = await serve(stack, scenes[0], router, PoolSlots(SharedConcurrency(SLOTS), Line(1, strict=False)))
         stack.callback(freed.set)
         await until(lambda: consumer.internal_is_stuck)
         assert consumer.late == consumer.tally.claimed == SLOTS

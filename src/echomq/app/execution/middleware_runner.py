@@ -127,8 +127,8 @@ class MiddlewareRunner:
                 self._enter(_context_manager_from(layer.around, self._job, "__exit__"))
             elif layer.aaround is not None:
                 self._enter(LoopManager(_context_manager_from(layer.aaround, self._job, "__aexit__"), self._loop))
-            if layer.before is not None:
-                self._hook_in_thread(layer.before)
+            if layer.before is not None and (returned := layer.before(self._job)) is not None:
+                self._await_in_thread(returned)
             self._entered.append(layer)
         if not self._needs:
             return self._result(function(*args, **kwargs), token)
@@ -167,7 +167,8 @@ class MiddlewareRunner:
                         raised = error = other
             elif (hook := entered.after if error is None else entered.error) is not None:
                 try:
-                    self._hook_in_thread(hook, result if error is None else error)
+                    if (returned := hook(self._job, result if error is None else error)) is not None:
+                        self._await_in_thread(returned)
                 except BaseException as other:  # noqa: BLE001  (whatever a hook raises, the verdict stays)
                     self._log_hook_error(hook, other)
                     close_broken_connections(other, self._loop)
@@ -190,10 +191,9 @@ class MiddlewareRunner:
         if is_awaitable(value):
             await value
 
-    def _hook_in_thread(self, hook: Hook, *args: object) -> None:
-        value = hook(self._job, *args)
-        if is_awaitable(value):
-            await_on_loop(self._loop, value)
+    def _await_in_thread(self, returned: object) -> None:
+        if is_awaitable(returned):
+            await_on_loop(self._loop, returned)
 
     def _log_hook_error(self, hook: Hook, error: BaseException) -> None:
         log.error(

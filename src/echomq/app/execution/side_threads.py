@@ -39,6 +39,10 @@ class SideThreads:
     def loop(self) -> asyncio.AbstractEventLoop:
         return self._loop or asyncio.get_running_loop()
 
+    def bind(self) -> None:
+        """Remember the running loop, so that jobs can be prepared in other threads."""
+        self._loop = asyncio.get_running_loop()
+
     async def run(self, function: Callable[[], T]) -> T:
         """Call `function` in a thread, and copy back the context variables it sets."""
         context = copy_context()

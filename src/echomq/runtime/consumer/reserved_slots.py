@@ -31,7 +31,7 @@ class ReservedSlots:
     """
 
     def __init__(self, slots: int, queues: int, head_of: Callable[[bytes], bytes]) -> None:
-        self._slots = slots
+        self.slots = slots
         self._queues = queues
         self._head_of = head_of
         self._runs_needed: dict[bytes, int] = {}
@@ -47,32 +47,17 @@ class ReservedSlots:
         This includes the jobs that claims in flight have asked for, if those jobs may turn out to be long.
         """
         self._total = 0
-        self._is_full = False
-        self.changed = False
-        """Set when the limit on long jobs is reached or is no longer reached, so that waiting queues are rechecked."""
 
     def room(self, queue: LongJobs, promised: int = 0) -> int:
         """Return how many more long jobs `queue` may start. `promised` counts those that other queues will start."""
         has_none = queue not in self.held
-        kept_free = min(self._queues - len(self.held) - has_none, self._slots // 2)
-        return max(self._slots - kept_free - self._total - promised, int(has_none))
-
-    def resize(self, slots: int) -> None:
-        """Update the worker's number of slots."""
-        self._slots, self.changed = slots, True
-        self._update_is_full()
+        kept_free = min(self._queues - len(self.held) - has_none, self.slots // 2)
+        return max(self.slots - kept_free - self._total - promised, int(has_none))
 
     def hold(self, queue: LongJobs, slots: int) -> None:
-        if more := slots - self.held.get(queue, 0):
-            self._total += more
+        self._total += slots - self.held.pop(queue, 0)
+        if slots:
             self.held[queue] = slots
-            if not slots:
-                del self.held[queue]
-            self._update_is_full()
-
-    def _update_is_full(self) -> None:
-        if self._is_full != (is_full := bool(self.held) and not self.room(next(iter(self.held)))):
-            self._is_full, self.changed = is_full, True
 
     def long_among(self, jobs: Iterable[ActiveJob]) -> list[ActiveJob]:
         return [
@@ -109,6 +94,11 @@ class LongJobs:
         self._asked = self._granted = 0
         self._quick_needed = 1
         self._review_at = 0.0
+
+    @property
+    def state(self) -> object:
+        """A value that changes when this queue changes its own `limit`, or that of another queue."""
+        return len(self._long) + self._asked, self._quick_needed > 0
 
     def limit(self, promised: int = 0) -> int | None:
         """Return how many jobs the queue may claim, or None if they are expected to be quick."""

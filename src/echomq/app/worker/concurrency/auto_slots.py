@@ -112,9 +112,9 @@ class AutoSlots:
         self._rule.review(reading)
         if (count := self._rule.slots) != self._shared.slots:
             log.debug("the worker will now run %d jobs at once", count)
-            self._shared.slots = count
+            self._shared.internal_line.slots = count
             if self._shared.reserved is not None:
-                self._shared.reserved.resize(count)
+                self._shared.reserved.slots = count
             for timed_out in self._timed_out:
                 timed_out.slots = count
             for slots in self._queue_slots:
