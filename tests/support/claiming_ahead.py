@@ -6,7 +6,7 @@ import pytest
 
 from echomq.runtime.consumer import claim_ahead, pace, reserved_slots
 
-GREEDY = {"WAIT_S": 600, "_AHEAD_S": 600, "_CHECK_S": 600}
+GREEDY = {"WAIT_S": 600, "_AHEAD_S": 600, "_CHECK_S": 600, "_NEAR_S": 600}
 
 
 def claim_greedily(monkeypatch: pytest.MonkeyPatch) -> None:
