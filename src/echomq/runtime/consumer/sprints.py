@@ -70,8 +70,10 @@ class _Sprint:
                     active.claimed_at, active.has_started = now, True
                     self.running, self.needs_loop = (active, work), False
                 value = work.run()
+                if type(value) is not Done or fork_guard.forks != forks:
+                    return value
                 with lock:
-                    if self._is_over or type(value) is not Done or fork_guard.forks != forks:
+                    if self._is_over:
                         return value
                     self.done.append(value)
                     self.running = None
@@ -81,9 +83,11 @@ class _Sprint:
 
     def wait(self, seconds: float) -> None:
         """Block the event loop until the thread has returned, or for so long. Nothing changes afterwards."""
-        self._returned.acquire(timeout=seconds)
-        with self._lock:
-            self._is_over = True
+        try:
+            self._returned.acquire(timeout=seconds)
+        finally:
+            with self._lock:
+                self._is_over = True
 
 
 class Sprints:
@@ -114,7 +118,8 @@ class Sprints:
         Return False if it is left to the event loop to start the next job.
         """
         slots, runner, began_at = self._slots, self._runner, monotonic()
-        if not (self.are_on and (slots.allowance or slots.ahead) and slots.reserve(1)):
+        # At a stop, no job is left without a slot, so none starts here.
+        if not (self.are_on and (slots.allowance or len(slots.unstarted) > slots.reserved) and slots.reserve(1)):
             return False
         sprint = _Sprint(list(slots.unstarted))
         run = partial(self._context.copy().run, sprint.run, self._route, min(began_at + SPRINT_S, start_by))
@@ -122,13 +127,15 @@ class Sprints:
             runner.threads.run(self._on_returned, sprint, run)
         except ThreadShortageError:
             return False
-        sprint.wait(SPRINT_S + LAST_JOB_S)
-        self._judge(len(sprint.done), monotonic() - began_at)
-        for outcome in sprint.done:
-            runner.end(slots.unstarted.popleft(), outcome)
-        if sprint.running is not None:
-            slots.reserved -= 1
-            runner.watch_thread(*sprint.running, [slots.unstarted.popleft().claimed_at])
+        try:
+            sprint.wait(SPRINT_S + LAST_JOB_S)
+        finally:  # a signal handler may raise, and the jobs that have run must not start again
+            self._judge(len(sprint.done), monotonic() - began_at)
+            for outcome in sprint.done:
+                runner.end(slots.unstarted.popleft(), outcome)
+            if sprint.running is not None:
+                slots.reserved -= 1
+                runner.watch_thread(*sprint.running, [slots.unstarted.popleft().claimed_at])
         return not sprint.needs_loop
 
     def _judge(self, jobs: int, took_s: float) -> None:
