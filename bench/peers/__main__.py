@@ -126,9 +126,12 @@ def publish(field: Field, rounds: report.Rounds) -> None:
     if whole.keys() >= KILLED.keys():
         pages.write_killed(field, whole)
         print("the table of the killed worker was written to README.md, and its machine to bench/README.md")
+    if whole.keys() >= set(GROUPS["manual"]):
+        pages.write_manual(field, whole)
+        print("written to docs/performance.md and README.md")
     if whole.keys() >= ROWS.keys() - KILLED.keys():
-        pages.write(field, whole)
-        print("written to docs/performance.md, bench/README.md and README.md")
+        pages.write_details(field, whole)
+        print("written to bench/README.md")
 
 
 if __name__ == "__main__":

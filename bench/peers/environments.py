@@ -25,7 +25,10 @@ class MissingError(Exception):
 
 
 def run(*words: str | Path, cwd: Path = ROOT) -> str:
-    done = subprocess.run(list(map(str, words)), cwd=cwd, capture_output=True, text=True, check=False)
+    try:
+        done = subprocess.run(list(map(str, words)), cwd=cwd, capture_output=True, text=True, check=False)
+    except FileNotFoundError:
+        raise MissingError(f"there is no {words[0]}") from None
     if done.returncode:
         said = (done.stderr.strip() or done.stdout.strip()).splitlines()[-3:]
         raise MissingError("\n".join(said) or f"{words[0]} ended with exit code {done.returncode}")

@@ -59,7 +59,7 @@ def gathered(keys: Sequence[str], alone: bool, against: str | None) -> Field:
         add_tree(field, python, ours, tree, f"@{tree.name}")
     for key in [] if alone else [key for key in keys if key not in ours]:
         try:
-            field.add(key, environment(key, python, LIBRARIES[key].packages))
+            field.add(key, environment(key, LIBRARIES[key].python or python, LIBRARIES[key].packages))
         except MissingError as error:
             field.missing[key] = str(error)
     return field

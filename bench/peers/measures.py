@@ -89,7 +89,7 @@ def everyday(
     auto: bool = False,
     queues: int = 1,
 ) -> Figures:
-    """A drain of everyday jobs, `plain` or `async`. The defaults are empty jobs on the loopback, as shipped."""
+    """A drain of everyday jobs: `plain`, `mixed` or `async`. The defaults are empty jobs on loopback, as shipped."""
     contestant = with_everyday_job(contestant, kind=kind, wait_ms=wait_ms, auto=auto, queues=queues)
     figures = drain(contestant, count, concurrency, round_trip_ms)
     return figures | {"without a result": max(0, count - figures["results"])}

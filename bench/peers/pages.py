@@ -26,6 +26,8 @@ from rows import (
     KILLED,
     LANES,
     LIBRARIES,
+    MANUAL_ROWS,
+    QUEUE_ROWS,
     QUEUES,
     REALISTIC,
     RESUMING,
@@ -41,8 +43,6 @@ KILLED_MARKS = (
     "<!-- `make bench ONLY=killed` writes what follows -->\n",
     "<!-- `make bench ONLY=killed` wrote what precedes -->\n",
 )
-MANUAL_ROWS = (*REALISTIC, "far-wait", "far-auto", "far-slow", "far-slow-auto", "plain", "plain-ten", "launch", "idle")
-"""The rows of docs/performance.md: those of README.md, and every row in which Celery, Dramatiq or cauli is ahead."""
 OTHER_ROWS = tuple(
     row
     for row in (*DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, *RUNNING_COSTS, *RESUMING, *LANES, *TUNED)
@@ -62,16 +62,24 @@ ABSENT = {("far-wait", "Celery"): "no async jobs", ("far-auto", "Celery"): "no a
 """Why a library of `COLUMNS` has no figure in a row of README.md."""
 
 
-def write(field: Field, rounds: Rounds) -> None:
+def write_manual(field: Field, rounds: Rounds) -> None:
+    """Write the tables of README.md and docs/performance.md, and the chart."""
+    count = len(rounds["plain"]["ours"])
+    named = named_versions(field, peer_packages({key: None for row in MANUAL_ROWS for key in rounds[row]}))
+    told = textwrap.fill(f"Medians of {count} rounds on {time.strftime('%Y-%m-%d')}: {machine(field)}; {named}.", 120)
+    replace(ROOT / "README.md", headlines(rounds))
+    replace(ROOT / "docs" / "performance.md", f"{table(rounds, MANUAL_ROWS)}\n{told}\n", queues(rounds))
+    (ROOT / "docs" / "pictures" / "speed.svg").write_text(chart(rounds), encoding="utf-8")
+
+
+def write_details(field: Field, rounds: Rounds) -> None:
+    """Write the tables of bench/README.md."""
     details = (
         method(field, rounds),
         table(rounds, OTHER_ROWS),
         features(rounds),
         f"Microseconds of processor time a job:\n\n{costs(rounds)}",
     )
-    replace(ROOT / "README.md", headlines(rounds))
-    replace(ROOT / "docs" / "performance.md", table(rounds, MANUAL_ROWS), queues(rounds))
-    (ROOT / "docs" / "pictures" / "speed.svg").write_text(chart(rounds), encoding="utf-8")
     replace(ROOT / "bench" / "README.md", "\n".join(details))
 
 
@@ -113,11 +121,12 @@ def replace(page: Path, *texts: str, marks: tuple[str, str] = (BEGIN, END)) -> N
 def queues(rounds: Rounds) -> str:
     """What the everyday plain job costs in one queue and in several."""
     written = ["| | the worker's time a job | the server's | EchoMQ's rate | others |", "|---|--:|--:|--:|---|"]
-    titles = {"plain": "a backlog in one queue"} | {name: row.lines[0].title for name, row in QUEUES.items()}
+    titles = {"plain": "a backlog in one queue", "plain-native": "the same with the native module"}
     compared = {key for row in QUEUES.values() for key in row.jobs}
-    for row, title in titles.items():
+    for row in QUEUE_ROWS:
+        title = titles.get(row) or ROWS[row].lines[0].title
         ((_, (ours, *peers)),) = lines(rounds, [row])
-        times = [f"{rounded(median(rounds[row]['ours'], name)):,.0f} µs" for name in ("worker_us", "server_us")]
+        times = [f"{rounded(median(rounds[row][ours.key], name)):,.0f} µs" for name in ("worker_us", "server_us")]
         beside = "<br>".join(f"{LIBRARIES[each.key].name} {each.figure}" for each in peers if each.key in compared)
         written.append(f"| {title} | {' | '.join(times)} | {ours.figure} | {beside} |")
     return "\n".join(written) + "\n"

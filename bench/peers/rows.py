@@ -20,6 +20,8 @@ class Library:
     packages: tuple[str, ...] = ()
     native: bool = False
     beside: tuple[str, ...] = ()
+    python: str | None = None
+    """The program that makes its environment, if it has no build for the Python of the others."""
 
 
 DJANGO = ("Django", "psycopg[binary]")
@@ -40,11 +42,11 @@ LIBRARIES = {
     "ours_real": Library("EchoMQ", "realistic.ours", beside=REAL),
     "celery_real": Library("Celery", "realistic.celery", ("celery[redis]", "hiredis", *REAL)),
     "dramatiq_real": Library("Dramatiq", "realistic.dramatiq", ("dramatiq[redis]", "hiredis", *REAL)),
-    "cauli_real": Library("cauli", "realistic.cauli", ("cauli", "cauli-worker", *REAL)),
+    "cauli_real": Library("cauli", "realistic.cauli", ("cauli", "cauli-worker", *REAL), python="python3.14"),
     "ours_steps": Library("EchoMQ", "steps.ours"),
     "dbos": Library("DBOS", "steps.dbos", ("dbos",)),
     "blitzq": Library("blitzq", "blitzq", ("blitzq", "uvloop", "hiredis")),
-    "cauli": Library("cauli", "cauli", ("cauli", "cauli-worker")),
+    "cauli": Library("cauli", "cauli", ("cauli", "cauli-worker"), python="python3.14"),
     "chasquimq": Library("ChasquiMQ", "chasquimq", ("chasquimq", "uvloop")),
     "ardiq": Library("ardiq", "ardiq", ("ardiq", "uvloop")),
     "tarsk": Library("tarsk", "tarsk", ("tarsk-redis",)),
@@ -103,7 +105,10 @@ REALISTIC = {
     "realistic": Row(
         measures.realistic,
         {"ours_real": 10_000, "celery_real": 2_000, "dramatiq_real": 4_000, "cauli_real": 10_000},
-        (Line("a pydantic model of 1 kB written to PostgreSQL, as shipped", "later_rate", "/s"),),
+        (
+            Line("a pydantic model of 1 kB written to PostgreSQL, as shipped", "later_rate", "/s"),
+            Line("the same: the worker's processor time a job", "worker_us", " µs", more=False),
+        ),
         MANY,
     ),
 }
@@ -205,17 +210,26 @@ EVERYDAY = {
         MANY,
     ),
     "everyday-native": Row(
-        measures.everyday, {"ours6": 35_000}, rate("loopback: empty async job, with the native module"), MANY
+        measures.everyday,
+        {"ours6": 35_000, "cauli": 35_000},
+        rate("loopback: empty async job, with the native module"),
+        MANY,
     ),
     "plain": Row(
         partial(measures.everyday, kind="plain"),
-        {"ours": 15_000, "blitzq": 5_000, "cauli": 30_000, "dramatiq": 3_000, "celery": 1_200},
+        {"ours": 30_000, "blitzq": 5_000, "cauli": 30_000, "dramatiq": 3_000, "celery": 1_200},
         rate("loopback: empty plain function, as shipped"),
+        MANY,
+    ),
+    "plain-native": Row(
+        partial(measures.everyday, kind="plain"),
+        {"ours6": 30_000, "cauli": 30_000},
+        rate("loopback: empty plain function, with the native module"),
         MANY,
     ),
     "plain-ten": Row(
         partial(measures.everyday, kind="plain", concurrency=10),
-        {"ours": 15_000, "cauli": 20_000},
+        {"ours": 30_000, "cauli": 20_000},
         rate("loopback: empty plain function, ten at once each"),
         MANY,
     ),
@@ -229,17 +243,23 @@ EVERYDAY = {
 QUEUES = {
     f"queues-{queues}": Row(
         partial(measures.everyday, kind="plain", queues=queues),
-        {"ours": jobs, "cauli": 30_000, "dramatiq": 3_000},
-        rate(title),
+        {"ours": 30_000, "cauli": 30_000, "dramatiq": 3_000},
+        rate(f"backlogs in {number} queues"),
         MANY,
     )
-    for queues, jobs, title in ((3, 9_000, "backlogs in three queues"), (10, 5_000, "backlogs in ten queues"))
+    for queues, number in ((3, "three"), (10, "ten"), (30, "thirty"))
 } | {
+    "mixed": Row(
+        partial(measures.everyday, kind="mixed"),
+        {"ours": 20_000, "cauli": 30_000, "dramatiq": 3_000},
+        rate("one queue, in which every 200th job blocks for 20 ms"),
+        MANY,
+    ),
     "queues-singly": Row(
         partial(measures.everyday, kind="plain", concurrency=1), {"ours": 2_500}, rate("one job at a time"), MANY
     ),
 }
-"""These rows have a table of their own, which begins with the row `plain`."""
+"""These rows have a table of their own, which begins with the rows `plain` and `plain-native`."""
 
 IN_DJANGO = {
     "django": Row(
@@ -377,5 +397,13 @@ TUNED = {
 
 ROWS = REALISTIC | DISTANT | WAITING | EVERYDAY | QUEUES | IN_DJANGO | RUNNING_COSTS | RESUMING | LANES | TUNED
 ROWS |= FEATURES | KILLED
-GROUPS = {"features": tuple(FEATURES), "queues": ("plain", *QUEUES), "killed": tuple(KILLED)}
+MANUAL_ROWS = (*REALISTIC, "far-wait", "far-auto", "far-slow", "far-slow-auto", "plain", "plain-ten", "launch", "idle")
+"""The rows of docs/performance.md: those of README.md, and every row in which Celery, Dramatiq or cauli is ahead."""
+QUEUE_ROWS = ("plain", "plain-native", *QUEUES)
+GROUPS = {
+    "features": tuple(FEATURES),
+    "queues": QUEUE_ROWS,
+    "manual": (*MANUAL_ROWS, *QUEUE_ROWS, *DISTANT),
+    "killed": tuple(KILLED),
+}
 """Names for several rows at once."""

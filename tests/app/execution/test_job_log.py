@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import json
 import logging
 import pickle
@@ -15,9 +16,13 @@ from typing import Any
 import pytest
 
 from echomq import Dedup, Discard, EchoMQ, Snooze, current_job, jobs, mint
-from echomq.app.execution.job_log import LogEntry
+from echomq.app.execution.job_log import JobLog, LogEntry
+from echomq.app.log_batch import BatchingHandler
+from echomq.app.payload.encoding import VERSION, Envelope
 from echomq.cli.log_format import JsonFormatter, TextFormatter
 from echomq.identity.minter import wall_clock_ms
+from echomq.runtime import Claimed
+from echomq.runtime.active_jobs import ActiveJob
 from support.apps import burst
 from support.consumer_scene import until
 from support.servers import Server
@@ -307,3 +312,47 @@ def test_success_discard_and_snooze_are_logged_without_exc_info(mq: EchoMQ, line
     mq.job(name="work")(raising(error)).enqueue()
     burst(mq)
     assert [(line.exc_info, line.exc_text) for line in told(lines)] == [(None, None)]
+
+
+def completed_together(mq: EchoMQ, runs: list[tuple[str, float, int]], formatter: Any, **options: Any):
+    """Log jobs, given each one's name, seconds and number of claims. Return their ids and the lines."""
+    functions = {name: mq.job(name=name)(lambda: None) for name in {name for name, _, _ in runs}}
+    done = [ActiveJob(Claimed(mint("JOB"), b"", attempts, 0, 0)) for _, _, attempts in runs]
+    for active, (name, took_s, _) in zip(done, runs, strict=True):
+        active.run = LogEntry(active.job, functions[name], Envelope(VERSION, name), took_s=took_s)
+    handler, log = BatchingHandler(formatter), logging.Logger(LOGGER)  # noqa: LOG001  (it has no other handler)
+    handler.setStream(stream := io.StringIO())
+    log.addHandler(handler)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("echomq.app.execution.job_log.log", log)
+        patch.setattr("echomq.app.execution.job_log.only_reader", lambda *_: handler)  # other tests may load Sentry
+        JobLog(**options).completed("default", done)
+    return [active.job.id for active in done], stream.getvalue().splitlines()
+
+
+def test_many_quick_jobs_share_lines_that_list_every_id(mq: EchoMQ) -> None:
+    runs = [("send", 0.001, 1)] * 250 + [("pack", 0.009, 1), ("send", 0.011, 1), ("send", 0.001, 2)]
+    ids, lines = completed_together(mq, runs, TextFormatter())
+    assert [line.partition(f"{LOGGER}: ")[2].partition(" ms, ")[0] for line in lines] == [
+        f"send done, each in under 10 ms: {' '.join(ids[:200])}",
+        f"send done, each in under 10 ms: {' '.join(ids[200:250])}",
+        f"pack done, each in under 10 ms: {ids[250]}",
+        f"{ids[251]} send attempt 1 done, 11.0",
+        f"{ids[252]} send attempt 1 done, 1.0 ms",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("count", "formatter", "arguments", "expected"),
+    [
+        (15, TextFormatter(), False, 15),
+        (16, TextFormatter(), False, 1),
+        (16, JsonFormatter(), False, 16),
+        (16, TextFormatter(), True, 16),
+    ],
+)
+def test_jobs_keep_their_own_lines_if_they_are_few_or_the_lines_say_more(
+    mq: EchoMQ, count: int, formatter: Any, arguments: bool, expected: int
+) -> None:
+    _, lines = completed_together(mq, [("send", 0.001, 1)] * count, formatter, arguments=arguments)
+    assert len(lines) == expected

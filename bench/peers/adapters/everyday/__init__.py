@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeVar
@@ -18,7 +19,9 @@ from handler import note
 T = TypeVar("T")
 
 _variant = json.loads(os.environ["BENCH_VARIANT"]) if os.environ["BENCH_VARIANT"].startswith("{") else {}
-PLAIN = _variant.get("kind") == "plain"
+MIXED = _variant.get("kind") == "mixed"
+"""Whether every 200th job blocks for 20 ms."""
+PLAIN = _variant.get("kind") == "plain" or MIXED
 """Whether the job is a plain function, not a coroutine function."""
 WAIT = _variant.get("wait_ms", 0) / 1_000
 """Seconds that an async job waits, as if for another service."""
@@ -49,6 +52,8 @@ def in_turn(tasks: Sequence[T], argument: str) -> T:
 
 def total(order: Order) -> dict[str, int]:
     note(order.number)
+    if MIXED and order.number % 200 == 0:
+        time.sleep(0.02)
     return {"total": sum(order.items)}
 
 

@@ -1,0 +1,373 @@
+"""Very short plain functions run back to back in one thread, and every rule for a job's start and end still holds."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+from echomq import EchoMQ, Worker, admin, current_job, metrics
+from echomq.runtime.consumer import sprints
+from echomq.runtime.consumer.line import MAX_AHEAD
+from echomq.runtime.consumer.slots import Slots
+from echomq.runtime.consumer.sprints import Sprints
+from echomq.runtime.events.observers import Started, hub
+from support.claiming_ahead import claim_greedily, count_all_as_brief
+from support.consumer_scene import until
+from support.servers import Server
+
+pytestmark = pytest.mark.filterwarnings("ignore::echomq.errors.BlockingCallWarning")
+
+JOBS = 600
+_thread = threading.local()
+
+
+@pytest.fixture
+def mq(server: Server, queue: str, request: pytest.FixtureRequest) -> Iterator[EchoMQ]:
+    """An app with one queue, or with those of `names` if the test uses that fixture."""
+    more = request.getfixturevalue("names")[1:] if "names" in request.fixturenames else []
+    with EchoMQ(server.url, default_queue=queue, queues=more) as app:
+        yield app
+
+
+@pytest.fixture
+def names(queue: str, request: pytest.FixtureRequest) -> list[str]:
+    return [queue, *(f"{queue}-{number}" for number in range(1, getattr(request, "param", 3)))]
+
+
+@pytest.fixture(autouse=True)
+def sprinting(monkeypatch: pytest.MonkeyPatch) -> None:
+    claim_greedily(monkeypatch)
+    count_all_as_brief(monkeypatch)
+    run = sprints._Sprint.run
+
+    def noting(*args: Any) -> object:
+        _thread.is_sprinting = True
+        try:
+            return run(*args)
+        finally:
+            _thread.is_sprinting = False
+
+    monkeypatch.setattr(sprints._Sprint, "run", noting)
+
+
+def in_sprint() -> bool:
+    return getattr(_thread, "is_sprinting", False)
+
+
+class Backlog:
+    """Plain jobs, of which the first that runs in a sprint calls `special`."""
+
+    def __init__(self, mq: EchoMQ, special: Callable[[], object] = lambda: None, **options: Any) -> None:
+        self.mq = mq
+        self.ran: list[int] = []
+        self.sprinted: list[int] = []
+
+        @mq.job(name="short", **options)
+        def short(number: int) -> Any:
+            self.ran.append(number)
+            if in_sprint():
+                self.sprinted.append(number)
+                if self.sprinted[0] == number and current_job().attempt == 1:
+                    return special()
+            return number
+
+        self.short = short
+        self.jobs = mq.enqueue_many(short.s(number) for number in range(JOBS))
+
+    def active(self) -> int:
+        return self.mq.run(metrics.counts(self.jobs[0].queue)).active
+
+    async def drained(self, runs: int = JOBS, active: int = 0) -> None:
+        await until(lambda: len(self.ran) >= runs and self.active() == active)
+        assert len(self.ran) == runs
+
+
+async def test_jobs_run_once_and_in_order_with_their_middleware_and_results(mq: EchoMQ, working) -> None:
+    hooks: list[str] = []
+
+    class Note:
+        def after(self, job: Any, _: object) -> None:
+            hooks.append(job.id)
+
+    mq.middleware(Note())
+    backlog = Backlog(mq)
+    async with working():
+        await backlog.drained()
+    assert len(backlog.sprinted) > JOBS / 2
+    assert (sorted(backlog.ran), backlog.sprinted) == (list(range(JOBS)), sorted(backlog.sprinted))
+    assert sorted(hooks) == sorted(job.id for job in backlog.jobs)
+    assert [await backlog.jobs[number].result() for number in backlog.sprinted[1:20]] == backlog.sprinted[1:20]
+
+
+async def test_job_that_blocks_keeps_one_slot_and_the_jobs_behind_it_go_on(mq: EchoMQ, working) -> None:
+    go = threading.Event()
+    backlog = Backlog(mq, lambda: go.wait() and "late")
+    async with working() as worker:
+        try:
+            await backlog.drained(active=1)
+            assert (len(worker.consumers[0]._slots.running()), len(backlog.sprinted) > JOBS / 2) == (1, True)
+        finally:
+            go.set()
+        assert await backlog.jobs[backlog.sprinted[0]].result() == "late"
+
+
+async def test_job_that_blocks_still_times_out(mq: EchoMQ, working) -> None:
+    go = threading.Event()
+
+    def block() -> None:
+        go.wait()
+
+    backlog = Backlog(mq, block, timeout=0.5, max_attempts=1)
+    async with working() as worker:
+        try:
+            await until(lambda: backlog.sprinted and backlog.jobs[backlog.sprinted[0]].state() == "dead")
+            assert worker.consumers[0].late >= 1
+        finally:
+            go.set()
+
+
+async def test_job_that_fails_is_retried_and_no_other_runs_twice(mq: EchoMQ, working) -> None:
+    backlog = Backlog(mq, lambda: 1 / 0, backoff=0.001)
+    async with working():
+        await backlog.drained(JOBS + 1)
+    assert [number for number, runs in Counter(backlog.ran).items() if runs > 1] == backlog.sprinted[:1]
+
+
+async def test_coroutine_that_a_job_returns_is_awaited(mq: EchoMQ, working) -> None:
+    backlog = Backlog(mq, lambda: asyncio.sleep(0, "awaited"))
+    async with working():
+        await backlog.drained()
+    assert await backlog.jobs[backlog.sprinted[0]].result() == "awaited"
+
+
+async def test_jobs_that_need_the_event_loop_leave_a_sprint(mq: EchoMQ, working) -> None:
+    backlog, others = Backlog(mq), list[str]()
+
+    @mq.job(name="awaited")
+    async def awaited() -> None:
+        others.append("awaited")
+
+    @mq.job(name="typed")
+    def typed(number: int) -> None:
+        others.append("typed")
+
+    special = []
+    for send in (
+        awaited.enqueue,
+        lambda: typed.options(expires=timedelta(milliseconds=1)).enqueue(1),
+        lambda: mq.remote("typed").enqueue("text"),
+        mq.remote("unknown").enqueue,
+    ):
+        special.append(send())
+        mq.enqueue_many(backlog.short.s(-1) for _ in range(50))
+    async with working(unknown_patience=timedelta(0)):
+        await backlog.drained(JOBS + 200)
+    assert (others, [job.state() for job in special]) == (["awaited"], ["completed", "dead", "dead", "dead"])
+    assert backlog.sprinted.count(-1) > 100
+
+
+async def test_jobs_see_the_programs_context_variables_but_not_each_others(
+    mq: EchoMQ, names: list[str], working
+) -> None:
+    variable, seen = ContextVar("variable", default="unset"), []
+
+    @mq.job(name="note")
+    def note() -> None:
+        seen.append((variable.get(), in_sprint()))
+        variable.set("a job's")
+
+    mq.enqueue_many(note.options(queue=name).s() for name in names for _ in range(200))
+    variable.set("the program's")
+    async with working():
+        await until(lambda: len(seen) == 600)
+    assert set(seen) == {("the program's", False), ("the program's", True)}
+
+
+class Jam:
+    """Fills both slots of a worker with jobs that wait for `go`, so that the jobs behind them are claimed ahead."""
+
+    def __init__(self, mq: EchoMQ) -> None:
+        self.go, self.ran = threading.Event(), list[int]()
+
+        @mq.job(name="jam")
+        def jam(number: int) -> None:
+            self.ran.append(number)
+            if number in (200, 201):
+                self.go.wait()
+
+        self.jobs = mq.enqueue_many(jam.s(number) for number in range(JOBS))
+
+    async def is_full(self, worker: Worker) -> None:
+        await until(lambda: len(self.ran) == 202 and len(worker.consumers[0]._slots.unstarted) > 20)
+
+
+async def test_job_that_was_cancelled_while_it_waited_does_not_start(mq: EchoMQ, working) -> None:
+    jam = Jam(mq)
+    async with working(concurrency=2) as worker:
+        try:
+            await jam.is_full(worker)
+            await jam.jobs[210].acancel()
+            await until(lambda: any(each.reason for each in worker.consumers[0]._slots.unstarted))
+        finally:
+            jam.go.set()
+        await until(lambda: len(jam.ran) == JOBS - 1 and jam.jobs[210].state() == "dead")
+    assert 210 not in jam.ran
+
+
+async def test_job_whose_lease_has_expired_does_not_start_under_that_claim(mq: EchoMQ, working, caplog) -> None:
+    jam = Jam(mq)
+    async with working(concurrency=2, lease=3_600) as worker:
+        try:
+            await jam.is_full(worker)
+            await until(lambda: worker.consumers[0]._slots.unstarted[5].marked)
+            (expired := worker.consumers[0]._slots.unstarted[5]).lease_ends = 0.0
+        finally:
+            jam.go.set()
+        await until(lambda: len(jam.ran) == JOBS)
+    assert f"not starting job {expired.job.id}" in caplog.text
+
+
+async def test_stop_starts_no_more_jobs(mq: EchoMQ, queue: str, working) -> None:
+    jam = Jam(mq)
+    async with working(concurrency=2, grace=600) as worker:
+        try:
+            await jam.is_full(worker)
+            worker.stop()
+            await until(lambda: mq.run(metrics.counts(queue)).active == 2)
+        finally:
+            jam.go.set()
+        await until(lambda: not mq.run(metrics.counts(queue)).active)
+    assert (len(jam.ran), mq.run(metrics.counts(queue)).pending) == (202, JOBS - 202)
+
+
+async def test_observers_hear_of_every_start(mq: EchoMQ, queue: str, working) -> None:
+    backlog, steps = Backlog(mq), []
+    end = hub.observe(steps.append)
+    try:
+        async with working():
+            await backlog.drained()
+    finally:
+        end()
+    assert len([step for step in steps if isinstance(step, Started) and step.queue == queue]) == JOBS
+
+
+@pytest.mark.parametrize("reason", ["slow functions", "no claiming ahead", "rate"])
+async def test_there_are_no_sprints(mq: EchoMQ, queue: str, working, monkeypatch, reason: str) -> None:
+    if reason == "slow functions":
+        monkeypatch.setattr("echomq.runtime.consumer.handler_runner.BRIEF_S", 0)
+    elif reason == "rate":
+        mq.run(admin.set_rate(queue, 1_000_000, period_ms=1_000))
+    backlog = Backlog(mq)
+    async with working(claim_ahead=reason != "no claiming ahead"):
+        await backlog.drained()
+    assert backlog.sprinted == []
+
+
+async def test_sprints_that_are_too_slow_end_for_a_thousand_jobs(mq: EchoMQ, working, monkeypatch) -> None:
+    judged, judge = [], Sprints._judge
+    monkeypatch.setattr(sprints, "BRIEF_S", 0)
+    monkeypatch.setattr(sprints, "_FIRST_CREDIT_S", 0)
+    monkeypatch.setattr(Sprints, "_judge", lambda *args: (judged.append(len(backlog.ran)), judge(*args)))
+    backlog = Backlog(mq)
+    mq.enqueue_many(backlog.short.s(-1) for _ in range(1_000))
+    async with working():
+        await backlog.drained(JOBS + 1_000)
+    assert len(judged) == 2
+    assert judged[1] - judged[0] > 990
+
+
+class ThreeQueues:
+    """Backlogs of plain jobs in three queues. A job for which `hangs` is true waits for `go`."""
+
+    def __init__(self, mq: EchoMQ, names: list[str], jobs: int) -> None:
+        self.names = names
+        self.ran: list[tuple[str, int]] = []
+        self.running: set[tuple[str, int]] = set()
+        self.most = 0
+        self.hangs: Callable[[str, int], bool] = lambda *_: False
+        self.go = threading.Event()
+
+        @mq.job(name="work")
+        def work(number: int) -> None:
+            self.running.add(key := (current_job().queue, number))
+            self.most = max(self.most, len(self.running))
+            self.ran.append(key)
+            if self.hangs(*key):
+                self.go.wait()
+            self.running.remove(key)
+
+        mq.enqueue_many(work.options(queue=name).s(number) for name in self.names for number in range(jobs))
+
+    def running_by_queue(self) -> list[int]:
+        counts = Counter(name for name, _ in list(self.running))
+        return [counts[name] for name in self.names]
+
+
+async def test_queues_keep_their_shares_when_the_jobs_of_another_hang(mq: EchoMQ, names, working, monkeypatch):
+    monkeypatch.setattr("echomq.runtime.consumer.claim_ahead.WAIT_S", 0.25)  # so that the jobs behind them go back
+    monkeypatch.setattr("echomq.runtime.consumer.claim_ahead._MAX_COOL_DOWN_S", 0.1)
+    three = ThreeQueues(mq, names, 1_200)
+    three.hangs = lambda name, number: number >= (300 if name == names[0] else 900)
+    async with working(queues=three.names):
+        try:
+            await until(lambda: len(three.ran) == 2_110)
+            assert sorted(three.running_by_queue()) == [3, 3, 4]
+        finally:
+            three.go.set()
+        await until(lambda: len(three.ran) == 3_600)
+    assert three.most == 10
+
+
+async def test_pause_limit_and_stop_under_a_backlog_run_each_job_once(mq: EchoMQ, names, working) -> None:
+    three = ThreeQueues(mq, names, 1_500)
+    paused, limited, free = three.names
+    three.hangs = lambda name, number: name != free and number == 300
+    async with working(queues=three.names, grace=600) as worker:
+        try:
+            await until(lambda: {(paused, 300), (limited, 300)} <= three.running)
+            mq.run(admin.pause_queue(paused))
+            mq.run(admin.set_ceiling(limited, 2))
+        finally:
+            three.go.set()
+        await until(lambda: (free, 500) in three.ran and (limited, 500) in three.ran)
+        worker.stop()
+        await until(lambda: not any(mq.run(metrics.counts(name)).active for name in three.names))
+    mq.run(admin.resume_queue(paused))
+    await Worker(mq, queues=three.names, burst=True).serve()
+    assert (len(three.ran), len(set(three.ran)), three.most <= 10) == (4_500, 4_500, True)
+
+
+@pytest.mark.parametrize("names", [3, 14], indirect=True)
+@pytest.mark.parametrize("is_plain", [False, True])
+async def test_busy_queues_of_brief_jobs_claim_whole_turns(
+    mq: EchoMQ, names: list[str], working, monkeypatch: pytest.MonkeyPatch, is_plain: bool
+) -> None:
+    ran, claims, ask = list[str](), list[tuple[int, int]](), Slots.ask
+
+    def noting(slots: Slots, jobs: int) -> int:
+        set_aside = ask(slots, jobs)
+        slots.changed()
+        claims.append((jobs, slots.line.ahead))
+        return set_aside
+
+    def plain() -> None:
+        ran.append(current_job().queue)
+
+    async def awaited() -> None:
+        plain()
+
+    monkeypatch.setattr(Slots, "ask", noting)
+    count, note = len(names), mq.job(name="note")(plain if is_plain else awaited)
+    mq.enqueue_many(note.options(queue=name).s() for name in names for _ in range(300))
+    async with working():
+        await until(lambda: len(ran) == 300 * count)
+    assert len([jobs for jobs, _ in claims if jobs >= 50]) >= 3 * count
+    assert max(ahead for _, ahead in claims) <= MAX_AHEAD
+    assert set(ran[: 200 * count]) == set(names)
