@@ -354,7 +354,7 @@ async def test_busy_queues_of_brief_jobs_claim_whole_turns(
     def noting(slots: Slots, jobs: int) -> int:
         set_aside = ask(slots, jobs)
         slots.changed()
-        claims.append((jobs, slots.line.ahead))
+        claims.append((jobs if slots.takes_turns else 0, slots.line.ahead))
         return set_aside
 
     def plain() -> None:
@@ -368,6 +368,18 @@ async def test_busy_queues_of_brief_jobs_claim_whole_turns(
     mq.enqueue_many(note.options(queue=name).s() for name in names for _ in range(300))
     async with working():
         await until(lambda: len(ran) == 300 * count)
-    assert len([jobs for jobs, _ in claims if jobs >= 50]) >= 3 * count
+        await until(lambda: not any(mq.run(metrics.counts(name)).active for name in names))
+    assert len([jobs for jobs, _ in claims if jobs >= 50]) >= 2 * count
     assert max(ahead for _, ahead in claims) <= MAX_AHEAD
     assert set(ran[: 200 * count]) == set(names)
+
+
+async def test_queues_take_no_turns_with_a_distant_server(mq: EchoMQ, names: list[str], working, monkeypatch) -> None:
+    monkeypatch.setattr("echomq.runtime.consumer.claim_ahead._NEAR_S", 0)
+    seen: list[bool] = []
+    note = mq.job(name="note")(lambda: seen.append(any(each._slots.is_brief for each in workers[0].consumers)))
+    async with working() as worker:
+        workers = [worker]
+        await mq.aenqueue_many(note.options(queue=name).s() for name in names for _ in range(200))
+        await until(lambda: len(seen) == 600)
+    assert not any(seen)

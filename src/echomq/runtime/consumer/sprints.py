@@ -12,7 +12,6 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from contextvars import copy_context
-from functools import partial
 from time import monotonic
 from typing import Final
 
@@ -122,9 +121,9 @@ class Sprints:
         if not (self.are_on and (slots.allowance or len(slots.unstarted) > slots.reserved) and slots.reserve(1)):
             return False
         sprint = _Sprint(list(slots.unstarted))
-        run = partial(self._context.copy().run, sprint.run, self._route, min(began_at + SPRINT_S, start_by))
+        context, until = self._context.copy(), min(began_at + SPRINT_S, start_by)
         try:
-            runner.threads.run(self._on_returned, sprint, run)
+            runner.threads.run(self._on_returned, sprint, lambda: context.run(sprint.run, self._route, until))
         except ThreadShortageError:
             return False
         try:
