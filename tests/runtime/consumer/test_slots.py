@@ -1,0 +1,24 @@
+"""What one queue reports to the worker's line."""
+
+from __future__ import annotations
+
+from echomq.protocol.backoff import Fixed
+from echomq.runtime.consumer.settlement import Settler
+from echomq.runtime.consumer.shared_concurrency import BatchSlots, Budget, SharedConcurrency
+from echomq.runtime.consumer.slots import Slots
+from echomq.runtime.timed_out_threads import TimedOutThreads
+
+
+def joined(budget: Budget, concurrency: int = 10) -> Slots:
+    settler = Settler("queue", retry_delay=Fixed(1), max_attempts=1, active=set())
+    slots = Slots(concurrency, budget, 1, set(), settler, lambda: None)
+    slots.join()
+    return slots
+
+
+async def test_batch_queue_has_several_claims_in_flight_beside_a_busy_queue_and_takes_none_of_its_slots() -> None:
+    worker = SharedConcurrency(10)
+    busy, batches = joined(worker), joined(BatchSlots(worker, TimedOutThreads(4), 1), 50)
+    for _ in range(3):
+        batches.ask(1)
+    assert (batches.claimable(), busy.claimable()) == (47, 10)
