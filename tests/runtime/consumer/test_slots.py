@@ -9,7 +9,7 @@ from echomq.runtime.consumer.slots import Slots
 from echomq.runtime.timed_out_threads import TimedOutThreads
 
 
-def joined(budget: Budget, concurrency: int = 10) -> Slots:
+def joined(budget: Budget | None, concurrency: int = 10) -> Slots:
     settler = Settler("queue", retry_delay=Fixed(1), max_attempts=1, active=set())
     slots = Slots(concurrency, budget, 1, set(), settler, lambda: None)
     slots.join()
@@ -22,3 +22,12 @@ async def test_batch_queue_has_several_claims_in_flight_beside_a_busy_queue_and_
     for _ in range(3):
         batches.ask(1)
     assert (batches.claimable(), busy.claimable()) == (47, 10)
+
+
+async def test_claim_ahead_reserves_no_slot_while_more_are_in_use_than_the_queue_now_has() -> None:
+    slots = joined(None)
+    slots.ask(10)
+    slots.resize(4)
+    slots.allowance = 20
+    slots.ask(slots.claimable())
+    assert (slots.used, slots.ahead) == (10, 14)
