@@ -214,8 +214,8 @@ async def test_lost_connection_ends_the_gathering_and_every_finished_job_is_sett
             await until(lambda: consumer.degraded.count)
         finally:
             scene.raw.execute("CLIENT", "UNPAUSE")
-        await until(lambda: backlog.settled() == enough)
-        assert consumer.tally.released == 20 - enough
+        await until(lambda: consumer.tally.completed == QUICK + enough)
+        assert (backlog.settled(), consumer.tally.released) == (enough, 20 - enough)
         await backlog.drain()
 
 

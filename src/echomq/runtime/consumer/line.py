@@ -2,7 +2,7 @@
 
 * Each busy queue may use its weight's share of the slots, rounded down. The slots left over go to the queues that have
   been served least. In strict order, the first busy queue may use them all.
-* A queue of short jobs claims a whole *turn* of them in one call, and waits until that fits within `MAX_AHEAD`. Its
+* A queue of brief jobs claims a whole *turn* of them in one call, and waits until that fits within `MAX_AHEAD`. Its
   share of the slots is kept for it meanwhile, so the jobs of other queues can't take it and then hang.
 
 Idle queues are not in the line, and cost nothing.
