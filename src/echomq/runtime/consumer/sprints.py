@@ -73,7 +73,7 @@ class _Sprint:
                     return value
                 with lock:
                     if self._is_over:
-                        return value
+                        return value  # type: ignore[unreachable]  # the event loop sets the flag meanwhile
                     self.done.append(value)
                     self.running = None
             return None
