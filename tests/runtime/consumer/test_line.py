@@ -41,7 +41,7 @@ class Queues:
 
     def claim_turn(self, number: int) -> bool:
         if jobs := self.turn(number):
-            self.line.charge(self.places[number], jobs, 0)
+            self.line.charge(self.places[number], jobs)
             self.report(number, ahead=self.places[number].ahead + jobs)
         return bool(jobs)
 
@@ -62,7 +62,7 @@ async def test_free_slots_are_divided_by_weight(slots: int, weights: tuple[int, 
 async def test_slot_that_is_left_over_goes_to_the_queue_that_was_served_least() -> None:
     queues = Queues(10, 1, 1, 1)
     for number in (0, 1):
-        queues.line.charge(queues.places[number], 3, 0)
+        queues.line.charge(queues.places[number], 3)
         queues.report(number)
     assert queues.rooms() == [3, 3, 4]
 
@@ -83,7 +83,7 @@ async def test_queue_at_its_own_limit_leaves_its_share_to_the_others() -> None:
 
 async def test_queue_does_not_retake_its_slot_while_another_that_was_served_less_has_none() -> None:
     queues = Queues(10, 1, 1, 1)
-    queues.line.charge(queues.places[1], 3, 0)
+    queues.line.charge(queues.places[1], 3)
     queues.report(0, used=7)
     queues.report(1, used=2, ahead=5, allowance=5)
     assert queues.rooms() == [0, 0, 1]
@@ -99,14 +99,14 @@ async def test_queue_builds_up_no_priority_while_it_is_idle() -> None:
     queues = Queues(1, 1, 1, 1)
     queues.report(2, is_busy=False)
     for number in (0, 1):
-        queues.line.charge(queues.places[number], 100, 0)
+        queues.line.charge(queues.places[number], 100)
     queues.report(2, is_busy=True)
     assert queues.rooms() == [1, 0, 0]
 
 
 async def test_strict_order_serves_the_first_queue_that_can_use_a_slot() -> None:
     queues = Queues(10, 1, 1, 1, strict=True)
-    queues.line.charge(queues.places[0], 100, 0)
+    queues.line.charge(queues.places[0], 100)
     queues.report(0, used=8)
     assert queues.rooms() == [2, 0, 0]
     queues.limits[0] = 0
@@ -196,10 +196,19 @@ async def test_with_more_queues_than_slots_a_queue_keeps_its_slot_for_one_turn()
 async def test_turn_of_short_jobs_moves_a_queue_back_by_less_than_as_many_slow_jobs() -> None:
     queues = Queues(1, 1, 1, brief=True)
     queues.report(1, allowance=0)
-    queues.line.charge(queues.places[0], TURN, 0)
-    queues.line.charge(queues.places[1], 3, 0)
+    queues.line.charge(queues.places[0], TURN)
+    queues.line.charge(queues.places[1], 3)
     queues.report(1)
     assert queues.rooms() == [0, 1]
-    queues.line.charge(queues.places[1], 2, 0)
+    queues.line.charge(queues.places[1], 2)
     queues.report(1)
     assert queues.rooms() == [1, 0]
+
+
+async def test_jobs_that_are_not_brief_count_the_same_whether_or_not_they_are_claimed_ahead() -> None:
+    queues = Queues(1, 1, 1)
+    queues.report(0, allowance=20)
+    queues.line.charge(queues.places[0], 3)
+    queues.line.charge(queues.places[1], 2)
+    queues.report(1)
+    assert queues.rooms() == [0, 1]

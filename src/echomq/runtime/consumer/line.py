@@ -25,8 +25,8 @@ from echomq.runtime.consumer.reserved_slots import LongJobs
 MAX_AHEAD: Final = 128
 """The maximum number of jobs claimed ahead, across all the queues of a worker."""
 
-_LEAST_COST: Final = 1 / 16
-"""What the shortest job adds to `Place.served`. A job that is too slow to be claimed ahead adds 1."""
+_BRIEF_COST: Final = 1 / 16
+"""What a job in a turn of brief jobs adds to `Place.served`. Any other job adds 1."""
 
 
 @dataclass(slots=True, eq=False)
@@ -96,11 +96,11 @@ class Line:
         if len(self.busy) > is_busy and (self._used < self.slots or self._waiting_for_turn):
             self._wake_soon()
 
-    def charge(self, place: Place, jobs: int, running: int) -> None:
-        """Move a queue back in line, because it has asked for `jobs` jobs while `running` of its jobs run."""
+    def charge(self, place: Place, jobs: int) -> None:
+        """Move a queue back in line, because it has asked for `jobs` jobs."""
         if self.is_strict or len(self.busy) <= place.is_busy:
             return
-        place.served += jobs * max((running + 1) / (running + 1 + place.allowance), _LEAST_COST) / place.weight
+        place.served += jobs * (_BRIEF_COST if place.is_brief and place.allowance else 1) / place.weight
         if place.is_busy:
             self.busy.remove(place)
             insort(self.busy, place, key=_BY_SERVED)
