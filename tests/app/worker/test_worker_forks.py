@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from echomq import EchoMQ, metrics
+from support.claiming_ahead import GREEDY
 from support.embedded import alive
 from support.servers import Server, wait_until
 from support.subprocesses import NOTING, Process, noted, python
@@ -122,6 +123,42 @@ def test_forked_child_that_returns_from_the_job_exits_without_settling_it(
         for _, pid in noted(tmp_path / "copies"):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
+        program.close()
+
+
+SPRINTING = f"""{TASKS}
+from echomq.runtime.consumer import claim_ahead, handler_runner, pace, sprints
+
+vars(claim_ahead).update({GREEDY})
+pace.exp = lambda _: 1.0
+handler_runner.BRIEF_S = sprints.BRIEF_S = sprints.SPRINT_S = 600
+forked, sprint = [], sprints._Sprint.run
+
+def noting(*args):
+    forked.append(False)
+    return sprint(*args)
+
+sprints._Sprint.run = noting
+
+@mq.job(name="brief")
+def brief(number: int) -> None:
+    note("ran", number)
+    if forked and not any(forked):
+        forked[-1] = True
+        fork("returns")
+"""
+
+
+@pytest.mark.slow
+def test_forked_child_does_not_continue_a_sprint(mq: EchoMQ, server: Server, queue: str, tmp_path: Path) -> None:
+    mq.enqueue_many(mq.remote("brief").s(number) for number in range(300))
+    program = Process(tmp_path, SPRINTING, server, queue, "--log-level", "error")
+    try:
+        wait_until(lambda: mq.run(metrics.counts(queue)).completed == 300)
+        wait_until(lambda: "returned from the job's function" in program.log, what="the copy has ended")
+        (_, parent), ran = noted(tmp_path / "parents")[0], noted(tmp_path / "ran")
+        assert sorted(ran) == [(number, parent) for number in range(300)]
+    finally:
         program.close()
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
@@ -12,14 +13,19 @@ from typing import Any
 
 import pytest
 
-from echomq import EchoMQ, Worker, admin, current_job, metrics
-from echomq.runtime.consumer import sprints
+from echomq import EchoMQ, Worker, admin, chain, current_job, group, metrics, results
+from echomq.runtime import Consumer
+from echomq.runtime.consumer import claim_ahead, sprints
+from echomq.runtime.consumer.fetcher import Fetcher
 from echomq.runtime.consumer.line import MAX_AHEAD
+from echomq.runtime.consumer.round_trip import RoundTrip
 from echomq.runtime.consumer.slots import Slots
 from echomq.runtime.consumer.sprints import Sprints
 from echomq.runtime.events.observers import Started, hub
 from support.claiming_ahead import claim_greedily, count_all_as_brief
 from support.consumer_scene import until
+from support.deployments.cluster import ClusterServers
+from support.hours import hours_from_now
 from support.servers import Server
 
 pytestmark = pytest.mark.filterwarnings("ignore::echomq.errors.BlockingCallWarning")
@@ -147,6 +153,43 @@ async def test_coroutine_that_a_job_returns_is_awaited(mq: EchoMQ, working) -> N
     assert await backlog.jobs[backlog.sprinted[0]].result() == "awaited"
 
 
+async def test_job_that_waits_in_a_sprint_resumes_after_its_steps(mq: EchoMQ, working) -> None:
+    steps, sprinted = list[int](), set[int]()
+
+    @mq.job(name="resumes")
+    def resumes(number: int) -> int:
+        if in_sprint():
+            sprinted.add(number)
+        if number % 50 == 49:
+            current_job().step("once", steps.append, number)
+            current_job().sleep("pause", seconds=0.01)
+        return number
+
+    jobs = mq.enqueue_many(resumes.s(number) for number in range(JOBS))
+    async with working():
+        assert [await job.result() for job in jobs[49::50]] == list(range(49, JOBS, 50))
+    assert sorted(steps) == list(range(49, JOBS, 50))
+    assert sprinted.intersection(steps)
+
+
+async def test_members_of_a_group_that_sprint_give_their_results_to_the_next_job(mq: EchoMQ, working) -> None:
+    sprinted: list[bool] = []
+
+    @mq.job(name="square")
+    def square(number: int) -> int:
+        sprinted.append(in_sprint())
+        return number * number
+
+    @mq.job(name="collect")
+    def collect(squares: list[int]) -> list[int]:
+        return squares
+
+    sent = chain(group(square.s(number) for number in range(JOBS)), collect.s(results())).enqueue()
+    async with working():
+        assert await sent.result() == [number * number for number in range(JOBS)]
+    assert (len(sprinted), any(sprinted)) == (JOBS, True)
+
+
 async def test_jobs_that_need_the_event_loop_leave_a_sprint(mq: EchoMQ, working) -> None:
     backlog, others = Backlog(mq), list[str]()
 
@@ -171,6 +214,21 @@ async def test_jobs_that_need_the_event_loop_leave_a_sprint(mq: EchoMQ, working)
         await backlog.drained(JOBS + 200)
     assert (others, [job.state() for job in special]) == (["awaited"], ["completed", "dead", "dead", "dead"])
     assert backlog.sprinted.count(-1) > 100
+
+
+@pytest.mark.parametrize("rule", ["the job's hours", "the function's hours"])
+async def test_sprint_starts_no_job_outside_its_hours(mq: EchoMQ, working, rule: str) -> None:
+    backlog, closed, sprinted = Backlog(mq), hours_from_now(6, 8), list[bool]()
+
+    @mq.job(name="ruled", during=closed if rule == "the function's hours" else None)
+    def ruled() -> None:
+        sprinted.append(in_sprint())
+
+    job = (ruled.options(during=closed) if rule == "the job's hours" else ruled).enqueue()
+    mq.enqueue_many(backlog.short.s(-1) for _ in range(50))
+    async with working():
+        await backlog.drained(JOBS + 50)
+    assert (sprinted, job.state()) == ([], "scheduled")
 
 
 async def test_jobs_see_the_programs_context_variables_but_not_each_others(
@@ -372,6 +430,40 @@ async def test_busy_queues_of_brief_jobs_claim_whole_turns(
     assert len([jobs for jobs, _ in claims if jobs >= 50]) >= 2 * count
     assert max(ahead for _, ahead in claims) <= MAX_AHEAD
     assert set(ran[: 200 * count]) == set(names)
+
+
+async def test_queues_on_a_cluster_sprint_and_run_each_job_once(cluster: ClusterServers, names: list[str]) -> None:
+    ran: list[tuple[str, int, bool]] = []
+    async with EchoMQ(cluster.url, default_queue=names[0], queues=names[1:]) as mq:
+        note = mq.job(name="note")(lambda number: ran.append((current_job().queue, number, in_sprint())))
+        await mq.aenqueue_many(note.options(queue=name).s(number) for name in names for number in range(JOBS))
+        await Worker(mq, burst=True).serve()
+    assert Counter(each[:2] for each in ran) == {(name, number): 1 for name in names for number in range(JOBS)}
+    assert {name for name, _, sprinted in ran if sprinted} == set(names)
+
+
+async def test_turn_that_a_slow_server_holds_up_is_given_up(mq: EchoMQ, names: list[str], working, monkeypatch) -> None:
+    seen: list[tuple[bool, bool]] = []
+    send = Fetcher.send
+
+    def look(consumer: Consumer) -> None:
+        """Fire the timer while the round trip is recent, and again as if its reply were overdue."""
+        for overdue_s in (0, 2 * claim_ahead.WAIT_S):
+            consumer._fetcher.under_way[0].left_at -= overdue_s
+            consumer._claim_ahead._on_timer(time.monotonic())
+            seen.append((consumer._slots.allowance > 0, consumer._slots._place.ahead > 0))
+
+    def sending(fetcher: Fetcher, *args: Any, **kwargs: Any) -> RoundTrip:
+        trip, slots = send(fetcher, *args, **kwargs), fetcher._slots
+        if not seen and slots.takes_turns and slots.ahead > 0 and not slots.unstarted:
+            look(next(each for each in worker.consumers if each._fetcher is fetcher))
+        return trip
+
+    monkeypatch.setattr(Fetcher, "send", sending)
+    three = ThreeQueues(mq, names, JOBS)
+    async with working() as worker:
+        await until(lambda: len(three.ran) == 3 * JOBS)
+    assert seen == [(True, True), (False, False)]
 
 
 async def test_queues_take_no_turns_with_a_distant_server(mq: EchoMQ, names: list[str], working, monkeypatch) -> None:
