@@ -7,18 +7,18 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from datetime import timedelta
 from typing import Any
 
 import pytest
 
-from echomq import EchoMQ, Worker, admin, chain, current_job, group, metrics, results
-from echomq.runtime import Consumer
+from echomq import EchoMQ, Success, Worker, admin, chain, current_job, group, metrics, previous, results
+from echomq.identity.minter import mint
+from echomq.runtime import Claimed, Consumer
+from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer import claim_ahead, sprints
-from echomq.runtime.consumer.fetcher import Fetcher
 from echomq.runtime.consumer.line import MAX_AHEAD
-from echomq.runtime.consumer.round_trip import RoundTrip
 from echomq.runtime.consumer.slots import Slots
 from echomq.runtime.consumer.sprints import Sprints
 from echomq.runtime.events.observers import Started, hub
@@ -190,6 +190,17 @@ async def test_members_of_a_group_that_sprint_give_their_results_to_the_next_job
     assert (len(sprinted), any(sprinted)) == (JOBS, True)
 
 
+async def test_job_behind_a_sprint_gets_the_result_of_the_job_before_it(mq: EchoMQ, working) -> None:
+    seen: list[object] = []
+    first, second = mq.job(name="first")(lambda number: number), mq.job(name="second")(lambda value: seen.append(value))
+    for number in range(200):
+        chain(first.s(number), second.s(previous())).enqueue()
+    Backlog(mq)
+    async with working():
+        await until(lambda: len(seen) == 200)
+    assert Counter(seen) == Counter(range(200))
+
+
 async def test_jobs_that_need_the_event_loop_leave_a_sprint(mq: EchoMQ, working) -> None:
     backlog, others = Backlog(mq), list[str]()
 
@@ -229,6 +240,34 @@ async def test_sprint_starts_no_job_outside_its_hours(mq: EchoMQ, working, rule:
     async with working():
         await backlog.drained(JOBS + 50)
     assert (sprinted, job.state()) == ([], "scheduled")
+
+
+async def test_jobs_in_lanes_sprint_too(mq: EchoMQ, working) -> None:
+    backlog = Backlog(mq, lane="tenant")
+    async with working():
+        await backlog.drained()
+    assert len(backlog.sprinted) > JOBS / 2
+
+
+async def test_callback_behind_a_sprint_runs_in_its_own_queue(mq: EchoMQ, names: list[str], working) -> None:
+    seen: list[str] = []
+
+    @mq.job(name="after", queue=names[1])
+    def after(_: Success) -> None:
+        seen.append(current_job().queue)
+
+    Backlog(mq, on_success=after)
+    async with working():
+        await until(lambda: len(seen) == JOBS)
+    assert set(seen) == {names[1]}
+
+
+def test_thread_that_starts_after_the_event_loop_has_stopped_waiting_takes_no_job() -> None:
+    routed: list[Claimed] = []
+    sprint = sprints._Sprint([ActiveJob(Claimed(mint(), b"", 1, 0, 0, None))])
+    sprint.wait(0)
+    copy_context().run(sprint.run, routed.append, time.monotonic() + 600)
+    assert (routed, sprint.running, sprint.needs_loop) == ([], None, False)
 
 
 async def test_jobs_see_the_programs_context_variables_but_not_each_others(
@@ -443,27 +482,41 @@ async def test_queues_on_a_cluster_sprint_and_run_each_job_once(cluster: Cluster
 
 
 async def test_turn_that_a_slow_server_holds_up_is_given_up(mq: EchoMQ, names: list[str], working, monkeypatch) -> None:
-    seen: list[tuple[bool, bool]] = []
-    send = Fetcher.send
+    seen: list[tuple[bool, bool, bool]] = []
+    send = Consumer._send
 
-    def look(consumer: Consumer) -> None:
-        """Fire the timer while the round trip is recent, and again as if its reply were overdue."""
-        for overdue_s in (0, 2 * claim_ahead.WAIT_S):
-            consumer._fetcher.under_way[0].left_at -= overdue_s
-            consumer._claim_ahead._on_timer(time.monotonic())
-            seen.append((consumer._slots.allowance > 0, consumer._slots._place.ahead > 0))
-
-    def sending(fetcher: Fetcher, *args: Any, **kwargs: Any) -> RoundTrip:
-        trip, slots = send(fetcher, *args, **kwargs), fetcher._slots
+    def sending(consumer: Consumer, *args: Any, **kwargs: Any) -> None:
+        slots, ahead = consumer._slots, consumer._claim_ahead
+        if ahead._timer is not None:  # as if it had fired while the queue was waiting for its turn
+            ahead._timer.cancel()
+            ahead._timer = None
+        send(consumer, *args, **kwargs)
         if not seen and slots.takes_turns and slots.ahead > 0 and not slots.unstarted:
-            look(next(each for each in worker.consumers if each._fetcher is fetcher))
-        return trip
+            for overdue_s in (0, 2 * claim_ahead.WAIT_S):  # the reply is still expected, and then overdue
+                has_timer = ahead._timer is not None
+                consumer._fetcher.under_way[0].left_at -= overdue_s
+                ahead._on_timer(time.monotonic())
+                seen.append((has_timer, slots.allowance > 0, slots._place.ahead > 0))
 
-    monkeypatch.setattr(Fetcher, "send", sending)
+    monkeypatch.setattr(Consumer, "_send", sending)
     three = ThreeQueues(mq, names, JOBS)
-    async with working() as worker:
+    async with working():
         await until(lambda: len(three.ran) == 3 * JOBS)
-    assert seen == [(True, True), (False, False)]
+    assert seen == [(True, True, True), (True, False, False)]
+
+
+async def test_coroutines_that_wait_take_no_turns(mq: EchoMQ, names: list[str], working) -> None:
+    seen: list[tuple[bool, int]] = []
+
+    @mq.job(name="waits")
+    async def waits() -> None:
+        await asyncio.sleep(0)
+        seen.extend((each._slots.is_brief, each._slots.allowance) for each in worker.consumers)
+
+    mq.enqueue_many(waits.options(queue=name).s() for name in names for _ in range(200))
+    async with working() as worker:
+        await until(lambda: len(seen) == 600 * len(names))
+    assert {is_brief for is_brief, allowance in seen if allowance} == {False}
 
 
 async def test_queues_take_no_turns_with_a_distant_server(mq: EchoMQ, names: list[str], working, monkeypatch) -> None:

@@ -184,6 +184,16 @@ async def test_queue_that_stops_claiming_ahead_does_not_hold_up_the_next_turn() 
     assert queues.turn(0) == TURN
 
 
+@pytest.mark.parametrize("is_brief", [True, False])
+async def test_only_a_queue_of_brief_jobs_keeps_its_rank_between_two_turns(is_brief: bool) -> None:
+    queues = Queues(10, 3, 1, brief=is_brief)
+    for number in (0, 1):
+        queues.report(number, allowance=MAX_AHEAD)
+        assert queues.claim_turn(number)
+        queues.report(number, ahead=0)
+    assert queues.turn(1) == (None if is_brief else TURN)
+
+
 async def test_with_more_queues_than_slots_a_queue_keeps_its_slot_for_one_turn() -> None:
     queues = Queues(2, 1, 1, 1, 1, brief=True)
     assert queues.turn(3) is None
