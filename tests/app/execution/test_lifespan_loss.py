@@ -10,6 +10,7 @@ from functools import partial
 import pytest
 
 from echomq import Depends, EchoMQ, State, Worker, chain, current_job, previous
+from echomq.app.execution.dispatcher import Dispatcher
 from echomq.errors import StartupError
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs.jobs import claim, sweep
@@ -116,6 +117,25 @@ async def test_no_job_of_a_backlog_starts_after_the_loss_and_the_same_worker_can
     await worker.serve()
     assert sorted(number for number, _ in runs) == list(range(500))
     assert not any(was_closed for _, was_closed in runs)
+
+
+async def test_coroutine_is_handed_back_if_the_worker_has_yet_to_stop_after_the_loss(mq, service, working, monkeypatch):
+    ran, route = [], Dispatcher.route
+
+    def routing(dispatcher, queue, claimed):
+        with monkeypatch.context() as patch:
+            patch.setattr(dispatcher._host.lifespan, "is_lost", claimed.attempts == 1)
+            return route(dispatcher, queue, claimed)
+
+    @mq.job
+    async def work():
+        ran.append(current_job().internal_claimed.attempts)
+
+    monkeypatch.setattr(Dispatcher, "route", routing)
+    job = await work.aenqueue()
+    async with working():
+        await job.result()
+    assert ran == [2]
 
 
 async def test_jobs_that_wait_for_their_batch_are_handed_back(mq, queue, service):

@@ -18,6 +18,7 @@ from echomq.identity.minter import mint
 from echomq.runtime import Claimed, Consumer
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer import claim_ahead, sprints
+from echomq.runtime.consumer.fetcher import Fetcher
 from echomq.runtime.consumer.line import MAX_AHEAD
 from echomq.runtime.consumer.slots import Slots
 from echomq.runtime.consumer.sprints import Sprints
@@ -191,14 +192,15 @@ async def test_members_of_a_group_that_sprint_give_their_results_to_the_next_job
 
 
 async def test_job_behind_a_sprint_gets_the_result_of_the_job_before_it(mq: EchoMQ, working) -> None:
-    seen: list[object] = []
-    first, second = mq.job(name="first")(lambda number: number), mq.job(name="second")(lambda value: seen.append(value))
+    seen: list[tuple[object, bool]] = []
+    first = mq.job(name="first")(lambda number: number)
+    second = mq.job(name="second")(lambda value: seen.append((value, in_sprint())))
     for number in range(200):
         chain(first.s(number), second.s(previous())).enqueue()
     Backlog(mq)
     async with working():
         await until(lambda: len(seen) == 200)
-    assert Counter(seen) == Counter(range(200))
+    assert set(seen) == {(number, False) for number in range(200)}  # reading a result takes a round trip
 
 
 async def test_jobs_that_need_the_event_loop_leave_a_sprint(mq: EchoMQ, working) -> None:
@@ -503,6 +505,23 @@ async def test_turn_that_a_slow_server_holds_up_is_given_up(mq: EchoMQ, names: l
     async with working():
         await until(lambda: len(three.ran) == 3 * JOBS)
     assert seen == [(True, True, True), (True, False, False)]
+
+
+async def test_turn_is_settled_as_soon_as_its_last_job_has_ended(mq: EchoMQ, names, working, monkeypatch) -> None:
+    leaves: list[bool] = []
+    ready = Fetcher.ready
+
+    def noting(fetcher: Fetcher, now: float) -> bool:
+        is_ready, slots = ready(fetcher, now), fetcher._slots
+        if slots.takes_turns and fetcher._settler.waiting and not (slots.unstarted or fetcher.under_way):
+            leaves.append(is_ready)
+        return is_ready
+
+    monkeypatch.setattr(Fetcher, "ready", noting)
+    three = ThreeQueues(mq, names, JOBS)
+    async with working():
+        await until(lambda: len(three.ran) == 3 * JOBS)
+    assert set(leaves) == {True}
 
 
 async def test_coroutines_that_wait_take_no_turns(mq: EchoMQ, names: list[str], working) -> None:

@@ -238,6 +238,17 @@ async def test_beat_settles_the_gathered_jobs(backlog: Backlog) -> None:
         assert backlog.settled() == 2
 
 
+async def test_no_second_round_trip_leaves_while_a_beat_waits_for_the_first(backlog: Backlog, monkeypatch) -> None:
+    async with backlog.consuming() as consumer:
+        await backlog.gather(2)
+        fetcher = consumer._fetcher
+        with monkeypatch.context() as patch:
+            patch.setattr(fetcher, "under_way", [None])
+            patch.setattr(fetcher, "overlap_from", 2)
+            assert [fetcher.ready(now) for now in (fetcher.beat_at - 1, fetcher.beat_at)] == [True, False]
+        await backlog.drain()
+
+
 async def test_due_job_ends_the_gathering(backlog: Backlog) -> None:
     scene = backlog.scene
     async with backlog.consuming() as consumer:

@@ -8,8 +8,11 @@ import threading
 
 import pytest
 
+from echomq import mint
 from echomq.protocol.replies import Claimed
-from echomq.runtime import InThread, Lapsed, Retry, Router
+from echomq.runtime import Bury, InThread, Lapsed, Retry, Router
+from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.consumer.handler_runner import Runner
 from support.consumer_scene import ConsumerScene, until
 
 MINUTE = 60_000
@@ -116,3 +119,22 @@ async def test_coroutine_returned_by_a_timed_out_thread_is_not_awaited(scene: Co
         await asyncio.to_thread(lambda: None)
         await until(lambda: not consumer.late)
     assert awaited == []
+
+
+async def test_job_that_is_cancelled_before_its_task_starts_is_dead() -> None:
+    loop, ended, ran = asyncio.get_running_loop(), list[ActiveJob](), list[Claimed]()
+
+    async def handler(job: Claimed) -> None:
+        ran.append(job)
+
+    loop.set_task_factory(lambda loop, coroutine, **options: asyncio.Task(coroutine, loop=loop, **options))
+    runner = Runner(handler, queue="queue", threads=1, ended=ended.append)
+    try:
+        runner.start(active := ActiveJob(Claimed(mint(), b"", 1, 0, 0, None)))
+        active.cancel("no longer needed")
+        runner.interrupt(active)
+        await until(lambda: ended)
+    finally:
+        runner.close()
+        loop.set_task_factory(None)
+    assert (ran, active.outcome) == ([], Bury("no longer needed"))

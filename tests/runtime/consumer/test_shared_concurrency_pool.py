@@ -91,3 +91,19 @@ async def test_a_timed_out_thread_holds_a_slot_of_the_worker_but_no_process(scen
         stack.callback(freed.set)
         await until(lambda: consumer.internal_is_stuck)
         assert consumer.late == consumer.tally.claimed == SLOTS
+
+
+async def test_backlog_that_waits_for_processes_is_no_reason_for_more_slots(scenes: list[ConsumerScene]) -> None:
+    worker, go, consumers = SharedConcurrency(SLOTS), asyncio.Event(), list[Consumer]()
+
+    async def handler(_: Claimed) -> None:
+        await go.wait()
+
+    async with AsyncExitStack() as stack:
+        for scene, budget in zip(scenes, (PoolSlots(worker, Line(2, strict=False)), worker), strict=False):
+            scene.enqueue(count=30)
+            consumers.append(await serve(stack, scene, handler, budget))
+            await until(lambda: consumers[-1].in_hand)
+        seen = [each.internal_has_backlog for each in consumers]
+        go.set()
+    assert seen == [False, True]

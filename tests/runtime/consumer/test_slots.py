@@ -31,3 +31,12 @@ async def test_claim_ahead_reserves_no_slot_while_more_are_in_use_than_the_queue
     slots.allowance = 20
     slots.ask(slots.claimable())
     assert (slots.used, slots.ahead) == (10, 14)
+
+
+async def test_batch_queue_claims_nothing_while_too_many_timed_out_calls_are_still_running() -> None:
+    timed_out = TimedOutThreads(4)
+    batches, claimable = joined(BatchSlots(SharedConcurrency(10), timed_out, 1), 50), list[int]()
+    for count in (3, 4):
+        timed_out.count = count
+        claimable.append(batches.claimable())
+    assert claimable == [50, 0]
