@@ -45,16 +45,20 @@ async def test_unstarted_jobs_are_released_without_a_failure_when_jobs_turn_slow
 async def test_blocked_loop_releases_unstarted_jobs_and_extends_the_cooldown(scene: ConsumerScene) -> None:
     waiting: list[str] = []
     blocked_until: list[float] = []
+    claims: dict[str, int] = {}
 
-    async def handler(_: Claimed) -> None:
-        if not waiting and len(unstarted := list(consumer._slots.unstarted)) > 2:
-            waiting.extend(each.job.id for each in unstarted[2:])
+    async def handler(job: Claimed) -> None:
+        claims[job.id] = job.attempts
+        # One unstarted job may have the other slot already, and two more get the slots that are free after the block.
+        if not waiting and len(unstarted := list(consumer._slots.unstarted)) > 3:
+            waiting.extend(each.job.id for each in unstarted[3:])
             time.sleep(0.3)
             blocked_until.append(time.monotonic())
 
     async with scene.consuming(handler, concurrency=2, claim_ahead=True) as consumer:
         await feed_until(scene, waiting)
-        await until(lambda: consumer.tally.released >= len(waiting))
+        await until(lambda: claims.keys() >= set(waiting))
+        assert min(claims[each] for each in waiting) > 1
         assert consumer._claim_ahead._cools_until > blocked_until[0] + 2
 
 
