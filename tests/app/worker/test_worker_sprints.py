@@ -244,11 +244,20 @@ async def test_sprint_starts_no_job_outside_its_hours(mq: EchoMQ, working, rule:
     assert (sprinted, job.state()) == ([], "scheduled")
 
 
-async def test_jobs_in_lanes_sprint_too(mq: EchoMQ, working) -> None:
-    backlog = Backlog(mq, lane="tenant")
+async def test_jobs_in_a_lane_sprint_again_after_its_pause(mq: EchoMQ, working, monkeypatch) -> None:
+    monkeypatch.setattr(sprints, "SPRINT_S", 600)  # so that no other job starts while the first one pauses the lane
+    backlog = Backlog(mq, lambda: current_job().pause_lane(seconds=0.001), lane="tenant")
     async with working():
         await backlog.drained()
     assert len(backlog.sprinted) > JOBS / 2
+
+
+async def test_sprint_starts_no_more_jobs_of_a_lane_that_it_has_paused(mq: EchoMQ, working, monkeypatch) -> None:
+    monkeypatch.setattr(sprints, "SPRINT_S", 600)
+    backlog = Backlog(mq, lambda: current_job().pause_lane(seconds=3_600), lane="tenant")
+    async with working():
+        await until(lambda: backlog.sprinted and not backlog.active())
+    assert len(backlog.sprinted) == 1
 
 
 async def test_callback_behind_a_sprint_runs_in_its_own_queue(mq: EchoMQ, names: list[str], working) -> None:

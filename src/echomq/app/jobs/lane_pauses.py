@@ -18,21 +18,21 @@ class LanePauses:
     """When each lane was last paused, in monotonic seconds. Thread-safe."""
 
     def __init__(self) -> None:
-        self.paused_at = OrderedDict[tuple[str, str], float]()
+        self._paused_at = OrderedDict[tuple[str, str], float]()
         self.on_pause: Callable[[str, str], None] | None = None
         """Called with the queue and the lane after each pause. A job process uses it to notify its worker."""
 
     def add(self, queue: str, lane: str) -> None:
         """Record a pause that the server has just confirmed."""
-        self.paused_at[queue, lane] = monotonic()
-        self.paused_at.move_to_end((queue, lane))
-        if len(self.paused_at) > _MAX_LANES:
-            self.paused_at.popitem(last=False)
+        self._paused_at[queue, lane] = monotonic()
+        self._paused_at.move_to_end((queue, lane))
+        if len(self._paused_at) > _MAX_LANES:
+            self._paused_at.popitem(last=False)
         if self.on_pause is not None:
             self.on_pause(queue, lane)
 
     def has_pause_since(self, queue: str, lane: str, since: float) -> bool:
-        return self.paused_at.get((queue, lane), -inf) >= since
+        return self._paused_at.get((queue, lane), -inf) >= since
 
 
 lane_pauses: Final = LanePauses()
