@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from itertools import product
 
 import pytest
 
@@ -11,17 +12,25 @@ from echomq.errors import DisconnectedError
 from support.interruption_points import interrupted_at_each_point
 
 
-@pytest.fixture(params=["server", "cluster"])
+@pytest.fixture
 def mq(request, server, queue):
     with EchoMQ(request.getfixturevalue(request.param).url, default_queue=queue) as mq:
         yield mq
 
 
+def cases():
+    """Yield every combination. CI runs each kind of call and each error on a server and on a cluster."""
+    in_ci = {"enqueue": TimeoutError, "delayed send": OSError, "flow": KeyboardInterrupt, "state": TimeoutError}
+    for where, kind, error_class in product(["server", "cluster"], in_ci, [KeyboardInterrupt, TimeoutError, OSError]):
+        is_costly = where == "cluster" or kind == "flow"
+        is_repeat = is_costly and error_class is not in_ci[kind]
+        yield pytest.param(where, kind, error_class, marks=pytest.mark.release if is_repeat else ())
+
+
 # A blocking plan runs as a coroutine, which may be interrupted between its creation and its start.
 @pytest.mark.filterwarnings("ignore:coroutine '(run_plan|_as_coroutine)' was never awaited")
 @pytest.mark.slow
-@pytest.mark.parametrize("error_class", [KeyboardInterrupt, TimeoutError, OSError])
-@pytest.mark.parametrize("kind", ["enqueue", "delayed send", "flow", "state"])
+@pytest.mark.parametrize(("mq", "kind", "error_class"), list(cases()), indirect=["mq"])
 def test_interruption_at_any_point_leaves_later_calls_right_and_no_job_doubled(mq, kind, error_class):
     keep = mq.job(name="keep")(lambda: None)
     pending, scheduled = keep.enqueue(), keep.after(hours=1).enqueue()
