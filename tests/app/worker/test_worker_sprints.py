@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from echomq import EchoMQ, Success, Worker, admin, chain, current_job, group, metrics, previous, results
+from echomq import Depends, EchoMQ, Success, Worker, admin, chain, current_job, group, metrics, previous, results
 from echomq.identity.minter import mint
 from echomq.runtime import Claimed, Consumer
 from echomq.runtime.active_jobs import ActiveJob
@@ -227,6 +227,23 @@ async def test_jobs_that_need_the_event_loop_leave_a_sprint(mq: EchoMQ, working)
         await backlog.drained(JOBS + 200)
     assert (others, [job.state() for job in special]) == (["awaited"], ["completed", "dead", "dead", "dead"])
     assert backlog.sprinted.count(-1) > 100
+
+
+async def test_job_sprints_once_its_dependency_is_built(mq: EchoMQ, queue: str, working) -> None:
+    backlog, seen = Backlog(mq), list[tuple[str, bool, int]]()
+
+    def client() -> str:
+        return "built"
+
+    @mq.job(name="needs", queue=f"{queue}-unserved")  # so that the worker doesn't build the client at its start
+    def needs(value: str = Depends(client, scope="worker")) -> None:
+        seen.append((value, in_sprint(), current_job().attempt))
+
+    mq.enqueue_many(needs.options(queue=queue).s() for _ in range(JOBS))
+    async with working(queues=[queue]):
+        await until(lambda: len(seen) == JOBS)
+    assert backlog.sprinted
+    assert set(seen) == {("built", False, 1), ("built", True, 1)}
 
 
 @pytest.mark.parametrize("rule", ["the job's hours", "the function's hours"])
