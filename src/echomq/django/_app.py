@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from django.conf import global_settings, settings
 from django.utils.module_loading import import_string
 
-from echomq.app.echomq import EchoMQ
+from echomq.app.echomq import TIMEOUT, EchoMQ
 from echomq.app.processes.app_loader import TARGETS
-from echomq.app.testing.methods import TIMEOUT
 from echomq.app.times import Seconds
 from echomq.django._settings import BACKEND, misconfigured, options_of, own_entry
 from echomq.identity.errors import EchoMQError
