@@ -31,9 +31,9 @@ from echomq.protocol.call import Call
 from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.verbs import cron
 from echomq.protocol.views.schedule_view import PER_PAGE, schedule_page
-from echomq.runtime.maintenance.prepared_fires import PER_CALL
-from echomq.runtime.maintenance.schedule_runner import PER_READ
-from echomq.scheduling.fire_call import fire_call
+from echomq.runtime.schedule_firing.prepared_fires import PER_CALL
+from echomq.runtime.schedule_firing.schedule_runner import PER_READ
+from echomq.timetables.fire_call import fire_call
 
 T = TypeVar("T")
 BASE = "emq:{default}:"

@@ -10,7 +10,9 @@ from typing import Any
 
 import griffe
 
-_HIGH_LEVEL = ("echomq.app.", "echomq.dashboard.", "echomq.django.", "echomq.integrations.")
+_HIGH_LEVEL = tuple(
+    f"echomq.{layer}." for layer in ("django", "integrations", "dashboard", "api", "testing", "worker", "app")
+)
 """Where a name in a docstring means the class that `echomq` exports. The layers below have a `Retry` of their own."""
 
 _INTERNAL = "internal_"

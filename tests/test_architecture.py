@@ -50,11 +50,9 @@ def test_architecture_page_mentions_every_lua_script_folder() -> None:
 def test_layer_diagram_matches_the_import_linter_contract() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
     (layers,) = [each["layers"] for each in contracts if each.get("containers") == ["echomq"]]
-    rows: dict[int, list[str]] = {}
-    for label in labels("pictures/architecture-layers.svg"):
-        if label.get("class") == "layer":
-            rows.setdefault(int(label.attrib["y"]), []).append(label.text or "")
-    assert [" | ".join(rows[y]) for y in sorted(rows)] == layers
+    drawn = [label for label in labels("pictures/architecture-layers.svg") if label.get("class") == "layer"]
+    drawn.sort(key=lambda label: (int(label.attrib["y"]), int(label.attrib["x"])))
+    assert [label.text for label in drawn] == " | ".join(layers).split(" | ")
 
 
 @pytest.mark.parametrize("picture", PICTURES)

@@ -309,8 +309,7 @@ def test_plugin_and_app_do_not_import_each_other_until_used() -> None:
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert "echomq.app" not in done.stdout
     loads = (
-        "import sys, echomq; echomq.EchoMQ; "
-        "print('pytest' in sys.modules, 'echomq.app.testing.server_mode' in sys.modules)"
+        "import sys, echomq; echomq.EchoMQ; print('pytest' in sys.modules, 'echomq.testing.server_mode' in sys.modules)"
     )
     done = subprocess.run([sys.executable, "-c", loads], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["False", "False"]

@@ -17,7 +17,7 @@ ROOT = Path(__file__).parent.parent
 CASES = """
 import asyncio, logging, threading, time
 import pytest
-from echomq.app.own_loggers import protect_loggers
+from echomq.worker.logs.own_loggers import protect_loggers
 
 async def test_a_coroutine_runs(queue):
     await asyncio.sleep(0)

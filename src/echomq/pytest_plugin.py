@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, cast
 import pytest
 
 if TYPE_CHECKING:
-    from echomq.app.echomq import EchoMQ
-    from echomq.app.testing.throwaway_server import Throwaway
+    from echomq.api import EchoMQ
+    from echomq.testing.throwaway_server import Throwaway
 
 __all__ = ["echomq", "echomq_app", "echomq_eager", "echomq_server", "echomq_session"]
 
@@ -35,7 +35,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.fixture(scope="session")
 def echomq_server(pytestconfig: pytest.Config) -> Iterator[Throwaway | str]:
     """The session's server: the URL in `--echomq-url`, `echomq_url` or `ECHOMQ_TEST_URL`, or else a `Throwaway`."""
-    from echomq.app.testing.throwaway_server import ENV_TEST_URL, Throwaway
+    from echomq.testing.throwaway_server import ENV_TEST_URL, Throwaway
 
     if url := pytestconfig.getoption("echomq_url") or pytestconfig.getini("echomq_url") or os.environ.get(ENV_TEST_URL):
         yield url
@@ -51,7 +51,7 @@ def echomq_app(pytestconfig: pytest.Config) -> EchoMQ:
 
 
 def _configured_app(config: pytest.Config, alternative: str) -> EchoMQ:
-    from echomq.app.processes.app_loader import load_app
+    from echomq.app.app_loader import load_app
     from echomq.identity.errors import InvalidInputError
 
     target: str = config.getini("echomq_app")

@@ -59,7 +59,7 @@ def test_unreadable_zone_postpones_its_jobs_lets_other_schedules_run_and_is_read
     ran_meanwhile, message = run("""
 import logging, zoneinfo
 from echomq import Hours
-from echomq.scheduling import hours_opening, time_zones
+from echomq.timetables import hours_opening, time_zones
 
 ran, logged = [], []
 logging.getLogger("echomq.worker").addFilter(lambda record: logged.append(record.getMessage()))

@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from echomq import EchoMQ, chain, flow, jobs, previous, results
-from echomq.app.execution.child_results import ChildResults
 from echomq.app.payload.encoding import decode
 from echomq.errors import ServerFullError
 from echomq.protocol.keys import keys
 from echomq.runtime.outcomes import Bury
+from echomq.worker.execution.child_results import ChildResults
 from support.apps import burst
 from support.cli_fixtures import RunCli
 from support.deployments.cluster import ClusterServers

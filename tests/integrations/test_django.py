@@ -167,7 +167,7 @@ def test_with_auto_concurrency_idle_threads_close_their_database_connections(
 ) -> None:
     monkeypatch.setenv("DATABASE", json.dumps(postgres.django | {"CONN_MAX_AGE": None}))
     # Without the collector, only closing ends a connection.
-    tasks = "import gc\nfrom echomq.app.worker.concurrency import auto_slots\ngc.disable()\nauto_slots._TICK_S = 0.01"
+    tasks = "import gc\nfrom echomq.worker.concurrency import auto_slots\ngc.disable()\nauto_slots._TICK_S = 0.01"
     flags = ("--concurrency", "auto:20", "--import", "tasks")
     worker = Process(tmp_path, tasks, server, "", *flags, command=(MANAGE, "echomq_worker"))
     try:
@@ -467,7 +467,7 @@ import copy
 from django.conf import settings
 from django.test import override_settings
 from echomq import chain, previous
-from echomq.app.testing import always_eager
+from echomq.testing import always_eager
 from echomq.django import mq
 from shop import tasks
 

@@ -30,7 +30,7 @@ def welcome({parameters}):
 SET_UP = "import django; django.setup()\n"
 WORKER = f"""{SET_UP}
 from echomq import Worker
-from echomq.app.execution import declining
+from echomq.worker.execution import declining
 from echomq.django import mq
 declining._DELAY_MS, declining._SEARCH_S = 3_600_000, 0
 Worker(mq, concurrency=1, unknown_patience=0.001).run()

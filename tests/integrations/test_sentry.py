@@ -23,7 +23,7 @@ import sentry_sdk
 from sentry_sdk.integrations.logging import LoggingIntegration
 from sentry_sdk.transport import Transport
 from echomq import Cancel, Discard, EchoMQ, Failure, Retry, Snooze, current_job, flow
-from echomq.app.execution.timeouts import Limit
+from echomq.worker.execution.timeouts import Limit
 from echomq.sentry import Sentry
 from echomq.telemetry import hub
 

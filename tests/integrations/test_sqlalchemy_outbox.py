@@ -17,11 +17,11 @@ from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, create_async_engin
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from echomq import EchoMQ, InvalidInputError, Job, State, Worker, chain, group, mint, previous
-from echomq.app.worker import periodic_tasks
 from echomq.errors import WireError
 from echomq.integrations.outbox_relay import BATCH_SIZE
 from echomq.outbox import Outbox, metadata
 from echomq.wire import in_sync, in_sync_pipeline, replication
+from echomq.worker.side_tasks import periodic_tasks
 from support.apps import ahead, burst
 from support.deployments.cluster import ClusterServers
 from support.postgres import Database, Postgres

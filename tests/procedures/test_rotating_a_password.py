@@ -1,6 +1,6 @@
 """The manual's steps to rotate a password keep replicas in sync, also if their start commands have the password.
 
-`tests/app/worker/test_worker_passwords.py` follows the same steps with workers on a single server.
+`tests/worker/test_worker_passwords.py` follows the same steps with workers on a single server.
 """
 
 from __future__ import annotations

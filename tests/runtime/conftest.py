@@ -25,5 +25,5 @@ def no_early_markers(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def no_timed_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     """Stops the heartbeat and the BLPOP from being repeated every five seconds, for tests that count commands."""
-    monkeypatch.setattr("echomq.runtime.maintenance.heartbeat.HEARTBEAT_S", 3_600.0)
+    monkeypatch.setattr("echomq.runtime.heartbeat.HEARTBEAT_S", 3_600.0)
     monkeypatch.setattr("echomq.runtime.wakes.listener.BLOCK_S", 3_600)

@@ -12,7 +12,7 @@ from functools import partial
 from random import Random
 from statistics import median_low
 
-from echomq.app.worker.concurrency.auto_concurrency import AutoConcurrency, Reading
+from echomq.worker.concurrency.auto_concurrency import AutoConcurrency, Reading
 
 REFUSAL_S = 0.002
 REVIEW_S = 0.01

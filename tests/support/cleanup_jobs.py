@@ -8,7 +8,7 @@ from support.subprocesses import NOTING, starting
 TASKS = f"""{NOTING}
 import socket, subprocess
 from echomq import Cancelled, Depends, Discard, Middleware, TimeLimitExceeded, current_job
-from echomq.app.worker.interrupter import Interrupter
+from echomq.worker.inside_job_process.interrupter import Interrupter
 
 def say(text):
     with (here / "said").open("a") as file:

@@ -16,7 +16,7 @@ from contextlib import ExitStack, suppress
 from functools import cache
 from pathlib import Path
 
-from echomq.app.processes.template import Template
+from echomq.worker.child_processes.template import Template
 from support.templates import start_template
 
 FRESH = "ECHOMQ_TEST_FRESH"

@@ -8,13 +8,13 @@ from contextlib import ExitStack, suppress
 from typing import Any
 
 from echomq import EchoMQ, Every
-from echomq.app.worker.declared_schedules.schedule_sync import Finding, ScheduleSync
 from echomq.identity.minter import mint
 from echomq.protocol import stored_schedules
 from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.verbs import workers
-from echomq.runtime.maintenance.heartbeat import Heartbeat
-from echomq.scheduling.fire_call import fire_call
+from echomq.runtime.heartbeat import Heartbeat
+from echomq.timetables.fire_call import fire_call
+from echomq.worker.declared_schedules.schedule_sync import Finding, ScheduleSync
 from support.schedule_syncs import SOURCES, sync, sync_of
 from support.servers import Server, wait_until
 

@@ -7,10 +7,10 @@ from unittest.mock import patch
 from weakref import WeakKeyDictionary
 
 from echomq import EchoMQ
-from echomq.app.worker.declared_schedules import schedule_declarations
-from echomq.app.worker.declared_schedules.schedule_declarers import source_digest
-from echomq.app.worker.declared_schedules.schedule_sync import ScheduleSync, SyncReport
 from echomq.protocol.call import Plan
+from echomq.worker.declared_schedules import schedule_declarations
+from echomq.worker.declared_schedules.schedule_declarers import source_digest
+from echomq.worker.declared_schedules.schedule_sync import ScheduleSync, SyncReport
 
 SOURCES: WeakKeyDictionary[EchoMQ, str] = WeakKeyDictionary()
 """Stands in for the digests of their source files, for apps that a test defines in one file."""

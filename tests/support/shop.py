@@ -18,13 +18,13 @@ from threading import Event, Thread
 import msgspec
 
 from echomq import Cron, EchoMQ, Every, Exponential, Jitter, Retry, Snooze, Worker, current_job, flow, results
-from echomq.app.testing.throwaway_server import Throwaway
 from echomq.dashboard import dashboard_wsgi
 from echomq.dashboard.server import opened_in_browser, serving_guarded
 from echomq.identity.minter import Minter, wall_clock_ms
 from echomq.protocol.call import Call
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import history
+from echomq.testing.throwaway_server import Throwaway
 from support import shop_stories
 
 TENANTS = ("acme", "globex", "initech", "umbrella")

@@ -17,8 +17,8 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from pathlib import Path
 
 import echomq
-from echomq.app.processes.app_loader import Address
-from echomq.app.worker.lifecycle.preload import preloaded
+from echomq.app.app_loader import Address
+from echomq.worker.lifecycle.preload import preloaded
 from support.embedded import alive
 from support.forked_programs import ForkedProgram, may_fork
 from support.machine_load import stretched

@@ -19,8 +19,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Literal
 
-from echomq.app.processes import process_link
-from echomq.app.processes.template import Template
+from echomq.worker.child_processes import process_link
+from echomq.worker.child_processes.template import Template
 
 
 @contextmanager
@@ -67,11 +67,11 @@ def _run_program(template: Template, fds: list[int]) -> int:
 
 def main() -> None:
     """Fork a template, send its handle through the socket that the last argument names, and leave it running."""
-    from echomq.app.processes.template_process import fork_template
+    from echomq.worker.child_processes.template_process import fork_template
 
-    imports = ["echomq.app.execution.dispatcher", "echomq.app.echomq", "echomq.app.worker.job_process"]
+    imports = ["echomq.worker.execution.dispatcher", "echomq.api", "echomq.worker.inside_job_process.main_loop"]
     if is_for_programs := sys.argv[1] == "programs":
-        imports += ["echomq.cli.program", "echomq.cli.commands.worker", "echomq.app.worker.worker", "uvloop"]
+        imports += ["echomq.cli.program", "echomq.cli.commands.worker", "echomq.worker.worker", "uvloop"]
     for name in imports:
         import_module(name)
     gc.freeze()

@@ -277,8 +277,8 @@ subprocess.run([sys.executable, "-u", "-m", "echomq", "cron", "@daily"], stdout=
 def test_timestamps_beyond_the_c_library_range_are_converted(run: Run) -> None:
     program = """
 from zoneinfo import ZoneInfo
-from echomq.identity.times import local_and_utc
-from echomq.scheduling.wall_clock import offset_at
+from echomq.times.milliseconds import local_and_utc
+from echomq.timetables.wall_clock import offset_at
 print(offset_at(ZoneInfo("Asia/Tokyo"), 10**11), local_and_utc(10**14))
 """
     assert run("python", "-c", program).wait().startswith("32400 5138-11-16")

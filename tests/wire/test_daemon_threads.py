@@ -52,7 +52,7 @@ def test_close_does_not_wait_for_another_threads_lookup_and_its_call_is_not_sent
 
 TASKS = f"""{NOTING}
 import socket
-from echomq.app.worker.lifecycle import own_process
+from echomq.worker.lifecycle import own_process
 from echomq.runtime import lease_keeper
 from echomq.runtime.consumer import consumer, recording, shutdown
 from echomq.runtime.maintenance import chores

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from echomq.app.processes.app_loader import Address
+from echomq.app.app_loader import Address
 from echomq.identity.errors import InvalidInputError
 from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.wire.url import TLS, Service, Target, parse_url

@@ -1,1 +1,1 @@
-"""The app layer: typed jobs and the worker that runs them."""
+"""Defines, sends and reads jobs, in any program. What only a worker needs is in `worker/`."""

@@ -9,7 +9,7 @@ from inspect import signature
 from typing import TypeVar, cast
 
 from echomq.app.migration_hints import IN_APPS, keyword_advice
-from echomq.identity.text import MAX_CHARS, printable
+from echomq.helpers.text import MAX_CHARS, printable
 
 F = TypeVar("F", bound=Callable[..., None])
 

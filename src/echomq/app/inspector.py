@@ -27,8 +27,8 @@ from echomq.app.inspect.workers import WorkerInfo, workers
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.memo_values import Signal
 from echomq.app.schedules.schedule_handle import ScheduleInfo, schedules
-from echomq.app.times import Seconds
-from echomq.identity.text import counted
+from echomq.app.time_arguments import Seconds
+from echomq.helpers.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import of_readable
 from echomq.protocol.errors import InvalidInputError

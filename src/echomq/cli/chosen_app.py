@@ -26,7 +26,7 @@ class Choice:
 
     @cached_property
     def app(self) -> App:
-        from echomq.app.processes.app_loader import load_app, load_imports
+        from echomq.app.app_loader import load_app, load_imports
 
         with redirect_stdout(sys.stderr):  # keep the app's own output out of the JSON
             load_imports(mq := load_app(self.target))

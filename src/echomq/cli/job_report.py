@@ -19,8 +19,7 @@ from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.return_values import without_unset
 from echomq.cli import chosen_app, output
 from echomq.cli.job_rows import as_json, payload_json, payload_text, relative_time, result_text
-from echomq.identity.text import counted, cut, printable
-from echomq.identity.times import as_ms, format_duration, local_and_utc, utc_text
+from echomq.helpers.text import counted, cut, printable
 from echomq.protocol.errors import cause_first
 from echomq.protocol.lane_rules import written_rule
 from echomq.protocol.replies import State
@@ -28,6 +27,7 @@ from echomq.protocol.views.job_details import Children, JobDetails, parents_of
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.memo_view import Recorded
 from echomq.protocol.views.queue_view import number
+from echomq.times.milliseconds import as_ms, format_duration, local_and_utc, utc_text
 
 _SHOWN_OPTIONS: Final = [
     option
@@ -137,7 +137,7 @@ def _option_text(option: Option, value: Any, job: JobView) -> str:
             return f"{format_duration(span_ms)} after it is due"
         return local_and_utc(value)
     if option.name == "during":
-        from echomq.scheduling.hours_text import hours_words
+        from echomq.timetables.hours_text import hours_words
 
         return hours_words(value)
     if option.is_span:

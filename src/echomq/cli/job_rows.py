@@ -10,11 +10,11 @@ from echomq.app.inspect.jobs import JobInfo, described
 from echomq.app.inspect.waiting.row_words import short_why, state_word
 from echomq.app.payload.return_values import unset_bytes
 from echomq.cli import output
-from echomq.identity.text import first_line
-from echomq.identity.times import format_duration, utc_text
+from echomq.helpers.text import first_line
 from echomq.protocol import discovery
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_view import JobView
+from echomq.times.milliseconds import format_duration, utc_text
 from echomq.wire import Connector
 
 

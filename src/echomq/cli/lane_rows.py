@@ -7,7 +7,7 @@ from typing import Final
 
 from echomq.app.inspect.lanes import LaneInfo
 from echomq.cli import output
-from echomq.identity.times import as_ms, format_duration
+from echomq.times.milliseconds import as_ms, format_duration
 
 _HEADINGS: Final = ("lane", "id", ">depth", ">oldest", ">active", ">limit", ">weight", ">rate", "opens")
 

@@ -10,8 +10,8 @@ from typing import Final
 
 from echomq.app.inspect.queues import overviews
 from echomq.app.inspect.workers import WorkerInfo, process_exists, workers
-from echomq.identity.times import MS
 from echomq.protocol.verbs.declined import was_declined
+from echomq.times.milliseconds import MS
 from echomq.wire import Connector
 
 SECOND_LOOK_S: Final = 2.0

@@ -11,8 +11,8 @@ import textwrap
 from collections.abc import Collection, Sequence
 from typing import Final, cast
 
-from echomq.identity.text import cut_to, printable
-from echomq.identity.url_passwords import without_passwords
+from echomq.helpers.text import cut_to, printable
+from echomq.helpers.url_passwords import without_passwords
 from echomq.protocol.limits import MAX_TEXT, listed
 
 _GAP: Final = 2

@@ -16,8 +16,8 @@ from echomq.app.did_you_mean import nearest
 from echomq.app.inspect.overview import overview
 from echomq.app.inspect.queues import counts
 from echomq.cli.shared import NotNowError
+from echomq.helpers.text import cut
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.text import cut
 from echomq.protocol import queue_index
 from echomq.protocol.call import Call
 from echomq.protocol.cluster_nodes import primaries

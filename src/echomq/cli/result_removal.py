@@ -11,7 +11,7 @@ from echomq.app.inspect.searching.search import SCAN, Progress, Query, Search
 from echomq.cli import output
 from echomq.cli.searching import progress
 from echomq.cli.shared import confirm
-from echomq.identity.text import counted
+from echomq.helpers.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.verbs import result_purge
 from echomq.wire import Connector

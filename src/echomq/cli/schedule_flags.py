@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final, TypeAlias
 import typer
 
 from echomq.cli.shared import integer
-from echomq.identity.instants import parse_instant
+from echomq.times.instants import parse_instant
 
 _END_OF_DAY: Final = time(23, 59, 59, 999_000)
 
@@ -39,8 +39,8 @@ Exclude: TypeAlias = Annotated[
 
 def zone_of(lines: list[str] | None, tz: str | None, default: str) -> tzinfo:
     """Return the time zone for parsing and displaying times: from `--tz` or a cron line, otherwise `default`."""
-    from echomq.scheduling.cron_argument import typed_lines
-    from echomq.scheduling.time_zones import zone
+    from echomq.timetables.cron_argument import typed_lines
+    from echomq.timetables.time_zones import zone
 
     return zone((typed_lines(lines, tz).tz if lines else tz) or default)
 

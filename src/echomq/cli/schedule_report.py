@@ -7,12 +7,12 @@ from datetime import UTC, datetime, timedelta, tzinfo
 
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.schedules.schedule_handle import ScheduleInfo
-from echomq.app.times import instant_ms
+from echomq.app.time_arguments import instant_ms
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.instants import in_zone
-from echomq.identity.times import as_ms, format_duration
 from echomq.protocol.replies import State
-from echomq.scheduling.time_zones import zone
+from echomq.times.instants import in_zone
+from echomq.times.milliseconds import as_ms, format_duration
+from echomq.timetables.time_zones import zone
 
 
 def zone_or_utc(name: str | None) -> tzinfo:

@@ -50,7 +50,7 @@ Zone: TypeAlias = Annotated[
 def chosen_times(since: str | None, until: str | None, tz: str | None) -> TimeRange:
     """Parse `--since`, `--until` and `--tz` into a time range."""
     from echomq.app.inspect.searching.time_range import typed_range
-    from echomq.scheduling.time_zones import zone
+    from echomq.timetables.time_zones import zone
 
     return typed_range(since, until, datetime.now(zone(tz or chosen_app.zone())), "--")
 

@@ -12,7 +12,7 @@ from importlib.resources import files
 from typing import Final
 from urllib.parse import parse_qs, quote, quote_plus, unquote_plus
 
-from echomq.app.echomq import EchoMQ
+from echomq.api import EchoMQ
 from echomq.dashboard.page_context import Mask
 from echomq.dashboard.request_response import Request
 from echomq.dashboard.routes import PAGES

@@ -12,7 +12,7 @@ from echomq.app.payload.return_values import ReturnValue, is_coded
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import job_link
-from echomq.identity.text import cut
+from echomq.helpers.text import cut
 from echomq.protocol.views.job_details import Field
 
 

@@ -7,7 +7,7 @@ import inspect
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from typing import Any, TypeAlias
 
-from echomq.app.echomq import EchoMQ
+from echomq.api import EchoMQ
 from echomq.dashboard.access_control import MAX_FORM_BYTES, AccessControl, below
 from echomq.dashboard.page_context import Mask
 from echomq.dashboard.visitor import Allow, Headers, Visitor

@@ -9,13 +9,13 @@ from echomq.app.inspect.error_parts import headline
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import below, dot, link, moment, section, table
-from echomq.identity.text import counted
-from echomq.identity.times import instant
+from echomq.helpers.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.replies import State
 from echomq.protocol.verbs import backfills
 from echomq.protocol.verbs.backfills import BackfilledRun
 from echomq.protocol.views import job_view
+from echomq.times.milliseconds import instant
 
 _SHOWN: Final = 20
 _ENDS: Final = {State.COMPLETED: "completed", State.ABSENT: "completed or deleted", State.DEAD: "dead"}

@@ -7,8 +7,8 @@ from itertools import compress
 from typing import Final, NamedTuple
 
 from echomq.dashboard.markup import Html, html, join
-from echomq.identity.text import counted, cut
-from echomq.identity.times import format_duration
+from echomq.helpers.text import counted, cut
+from echomq.times.milliseconds import format_duration
 
 _WAIT_STYLES: Final = ("curve hot", "curve blue", "curve", "curve blue dashed", "curve dotted")
 """The CSS classes of the lines in the chart of waiting times, starting with the longest wait."""

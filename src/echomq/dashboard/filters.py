@@ -8,7 +8,7 @@ from echomq.dashboard.job_filter import SINCE, UNTIL, WAITS_FOR, chosen_times
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import hidden
-from echomq.identity.times import utc_datetime
+from echomq.times.milliseconds import utc_datetime
 
 
 def filter_form(visit: Visit) -> Html:

@@ -11,7 +11,7 @@ from echomq.dashboard.arguments import masked, writer
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import short
-from echomq.identity.text import cut
+from echomq.helpers.text import cut
 
 _WIDTH: Final = 164
 _HEIGHT: Final = 58

@@ -18,7 +18,7 @@ from echomq.dashboard.job_filter import chosen_times
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import hidden, short
-from echomq.identity.text import counted, cut
+from echomq.helpers.text import counted, cut
 from echomq.protocol.errors import InvalidInputError
 
 _MAX_WANTED: Final = 50_000

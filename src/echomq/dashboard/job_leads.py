@@ -15,7 +15,7 @@ from echomq.dashboard import shared_reads
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import link, short
-from echomq.identity.text import cut
+from echomq.helpers.text import cut
 from echomq.protocol.composition import or_refusal, together
 from echomq.protocol.errors import InvalidInputError
 

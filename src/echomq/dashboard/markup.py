@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from html import escape
 from typing import LiteralString
 
-from echomq.identity.text import escaped
+from echomq.helpers.text import escaped
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,13 +9,13 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import quote, urlencode
 
-from echomq.app.echomq import EchoMQ
+from echomq.api import EchoMQ
 from echomq.app.inspect.queue_names import all_queues, first_few, some_listed
 from echomq.app.inspect.server_state import ServerProblem, server_problems
 from echomq.dashboard.markup import Html
 from echomq.dashboard.read_cache import MANY_QUEUES, Readings, StillReadingError
 from echomq.dashboard.request_response import Request
-from echomq.identity.text import cut
+from echomq.helpers.text import cut
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one

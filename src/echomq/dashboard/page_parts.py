@@ -14,9 +14,9 @@ from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.queues import QueueInfo
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Visit
-from echomq.identity.text import cut
-from echomq.identity.times import MS, format_duration
+from echomq.helpers.text import cut
 from echomq.protocol.views.job_view import JobView
+from echomq.times.milliseconds import MS, format_duration
 
 T = TypeVar("T")
 

@@ -12,9 +12,9 @@ from echomq.dashboard.charts import Bar
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import duration, empty, link, number, short
-from echomq.identity.text import counted
-from echomq.identity.times import MS
+from echomq.helpers.text import counted
 from echomq.protocol.call import Plan
+from echomq.times.milliseconds import MS
 
 STILL_READING: Final = html(
     '<p class="empty" id="reading">Still reading the history, because there are many job names.</p>'

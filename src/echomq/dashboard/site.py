@@ -8,7 +8,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from echomq.app.echomq import EchoMQ
+from echomq.api import EchoMQ
 from echomq.app.inspect.signal_sending import NotTakenError
 from echomq.dashboard import actions
 from echomq.dashboard.filters import filter_form
@@ -19,9 +19,9 @@ from echomq.dashboard.page_parts import duration, empty, link, moment, note, sen
 from echomq.dashboard.read_cache import AWAY, Readings, StillReadingError, in_background
 from echomq.dashboard.request_response import Request, Response
 from echomq.dashboard.routes import PAGES
-from echomq.identity.text import counted, cut
-from echomq.identity.times import instant
+from echomq.helpers.text import counted, cut
 from echomq.protocol.errors import EchoMQError, InvalidInputError, StateError
+from echomq.times.milliseconds import instant
 
 _SHOW_AGE_AFTER: Final = timedelta(seconds=5)
 

@@ -11,7 +11,7 @@ from echomq.dashboard.arguments import writer
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import duration, link, moment
-from echomq.identity.text import cut
+from echomq.helpers.text import cut
 from echomq.protocol.views.job_details import LONG, Field
 from echomq.protocol.views.memo_view import Recorded
 

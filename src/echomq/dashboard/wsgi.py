@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Iterable
 from http import HTTPStatus
 from wsgiref.types import InputStream, StartResponse, WSGIApplication, WSGIEnvironment
 
-from echomq.app.echomq import EchoMQ
+from echomq.api import EchoMQ
 from echomq.dashboard.access_control import MAX_FORM_BYTES, AccessControl, Answer, refused
 from echomq.dashboard.page_context import Mask
 from echomq.dashboard.visitor import Access, Allow, Headers, Visitor

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from django.conf import global_settings, settings
 from django.utils.module_loading import import_string
 
-from echomq.app.echomq import TIMEOUT, EchoMQ
-from echomq.app.processes.app_loader import TARGETS
-from echomq.app.times import Seconds
+from echomq.api import TIMEOUT, EchoMQ
+from echomq.app.app_loader import TARGETS
+from echomq.app.time_arguments import Seconds
 from echomq.django._settings import BACKEND, misconfigured, options_of, own_entry
 from echomq.identity.errors import EchoMQError
-from echomq.scheduling.time_zones import is_zone
+from echomq.timetables.time_zones import is_zone
 
 if TYPE_CHECKING:
-    from echomq.app.testing.drain import Drained
-    from echomq.app.testing.eager_mode import Eager
+    from echomq.testing.drain import Drained
+    from echomq.testing.eager_mode import Eager
 
 TARGET: Final = "echomq.django:mq"
 
@@ -69,7 +69,7 @@ def follow_eager_setting() -> None:
     is_wanted = entry.get("OPTIONS", {}).get("eager") is True
     if is_wanted and not _eager:
         # Imported late, because a program that only sends jobs does not need the runtime.
-        from echomq.app.testing.always_eager import AlwaysEager
+        from echomq.testing.always_eager import AlwaysEager
 
         _eager.append(AlwaysEager(mq).__enter__())
     # Turn eager mode off, unless `mq.testing()` has replaced the eager-mode context that was entered here.

@@ -20,7 +20,7 @@ from django.utils.connection import ConnectionProxy
 
 from echomq.app.client.job_handle import Job
 from echomq.app.jobs.flow_tree import CallOrFlow
-from echomq.app.times import Seconds
+from echomq.app.time_arguments import Seconds
 from echomq.django._app import ALIAS, OPTIONS, mq
 from echomq.django._settings import misconfigured
 from echomq.identity.errors import InvalidInputError

@@ -23,9 +23,9 @@ from echomq.app.payload.return_values import UnusableResult
 from echomq.django._app import mq, sender_of_signals
 from echomq.django._framework import base, has_receivers, signals
 from echomq.django._results import as_sent, as_stored, for_signals, result_of, update
-from echomq.identity.callables import is_awaitable
+from echomq.helpers.callables import is_awaitable
+from echomq.helpers.tracebacks import traceback_text
 from echomq.identity.errors import EchoMQError
-from echomq.identity.tracebacks import traceback_text
 from echomq.protocol.replies import State
 
 

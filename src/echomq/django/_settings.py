@@ -12,8 +12,8 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
+from echomq.api import EchoMQ
 from echomq.app.did_you_mean import nearest
-from echomq.app.echomq import EchoMQ
 
 BACKEND: Final = "echomq.django.Backend"
 

@@ -1,7 +1,6 @@
-"""The lowest layer: ids that sort by the time they were minted (protocol §1), and helpers that all layers share.
+"""Ids that sort by the time they were minted (protocol §1).
 
-The helpers are the base classes of errors, the version, and small functions for text, times, tracebacks and forks.
-This module exports only the ids and their errors.
+The base classes of all errors are here too, because stored errors name the module of their class.
 """
 
 from echomq.identity.errors import EchoMQError, IdError, InvalidInputError

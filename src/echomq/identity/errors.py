@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from echomq.identity.url_passwords import without_passwords
+from echomq.helpers.url_passwords import without_passwords
 
 
 class EchoMQError(Exception):

@@ -9,9 +9,9 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
+from echomq.helpers.text import counted
 from echomq.identity import base62, snowflake
 from echomq.identity.errors import IdError
-from echomq.identity.text import counted
 
 JOB: Final = "JOB"
 """The namespace of jobs; a lane may be named by an id of any namespace."""

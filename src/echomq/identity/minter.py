@@ -10,10 +10,10 @@ from operator import add, getitem
 from time import time_ns
 from typing import Final
 
+from echomq.helpers.forks import notice_fork, on_fork
 from echomq.identity import base62
 from echomq.identity.base62 import PAIR, PAIRS
 from echomq.identity.errors import IdError
-from echomq.identity.forks import notice_fork, on_fork
 from echomq.identity.id_format import JOB, check_namespace
 from echomq.identity.snowflake import (
     EPOCH_MS,

@@ -17,7 +17,7 @@ from echomq.app.client.watched_sends import WatchedSend
 from echomq.app.errors import split_traceback
 from echomq.app.jobs.callback_arguments import Failure, Success
 from echomq.app.jobs.job_context import JobContext
-from echomq.identity.version import __version__
+from echomq.helpers.version import __version__
 from echomq.integrations.extras import needs
 from echomq.integrations.run_facts import failure_of, keep_span, waited_s
 from echomq.protocol.validation import flag

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.retry_snooze_discard import Discard
-from echomq.identity.forks import on_preload
+from echomq.helpers.forks import on_preload
 from echomq.integrations.extras import needs
 from echomq.integrations.run_facts import failure_of, in_span_of, waited_s
 from echomq.protocol.validation import flag

@@ -23,9 +23,9 @@ from echomq.app.client.job_handle import Job
 from echomq.app.client.sending import Chunk, Sent, asend_batches
 from echomq.app.jobs.flow_tree import CallOrFlow
 from echomq.app.jobs.resuming.session_writes import await_in_greenlet
-from echomq.app.times import Seconds
+from echomq.app.time_arguments import Seconds
+from echomq.helpers.forks import on_preload
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.forks import on_preload
 from echomq.integrations.outbox_relay import (
     BYTE_ORDER,
     SCHEMA_OF_TABLE,

@@ -10,8 +10,8 @@ from enum import Enum
 from functools import cache
 from typing import Final
 
+from echomq.helpers.text import cut
 from echomq.identity.errors import EchoMQError, IdError, InvalidInputError
-from echomq.identity.text import cut
 
 __all__ = [
     "ConnectError",

@@ -9,9 +9,9 @@ import math
 from typing import Final, cast
 
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.times import parse_rate
 from echomq.protocol.limits import MAX_LANE_RATE
 from echomq.protocol.validation import integer
+from echomq.times.milliseconds import parse_rate
 
 _UNITS: Final = (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1))
 

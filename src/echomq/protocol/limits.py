@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from echomq.identity.text import MAX_CHARS as _SHOWN
-from echomq.identity.text import cut_to
+from echomq.helpers.text import MAX_CHARS as _SHOWN
+from echomq.helpers.text import cut_to
 from echomq.protocol.errors import InvalidInputError
 
 MAX_NAME: Final = 4_096

@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 import re
 
+from echomq.helpers.text import cut_to, is_printable
 from echomq.identity.id_format import check
 from echomq.identity.id_format import check_job as check_job
-from echomq.identity.text import cut_to, is_printable
-from echomq.identity.times import MAX_MS as MAX_MS
-from echomq.identity.times import MAX_PERIOD_MS as MAX_PERIOD_MS
 from echomq.protocol.errors import IdError, InvalidInputError, PayloadTooLargeError
 from echomq.protocol.limits import MAX_NAME, MAX_TEXT, within
+from echomq.times.milliseconds import MAX_MS as MAX_MS
+from echomq.times.milliseconds import MAX_PERIOD_MS as MAX_PERIOD_MS
 
 MAX_SPAN_MS = MAX_MS - 2**42
 """The longest span that can be added to the server's time without exceeding `MAX_MS`, until the year 2109."""

@@ -1,6 +1,6 @@
 """Formats an exception as text of bounded length, for a job's row and for the log.
 
-The stacks come from the cache in identity/tracebacks.py.
+The stacks come from the cache in helpers/tracebacks.py.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from traceback import TracebackException
 from types import TracebackType
 from typing import Any, Final, TypeAlias
 
-from echomq.identity.exception_groups import errors_to_name
-from echomq.identity.tracebacks import exceptions_in, stack_of
-from echomq.identity.url_passwords import without_passwords
+from echomq.helpers.exception_groups import errors_to_name
+from echomq.helpers.tracebacks import exceptions_in, stack_of
+from echomq.helpers.url_passwords import without_passwords
 
 ShortError: TypeAlias = tuple[str, str]
 """A digest of the types and stacks of an error and its causes, and the text to store if that digest keeps recurring."""

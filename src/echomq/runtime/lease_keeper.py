@@ -18,8 +18,8 @@ import time
 from collections.abc import Iterable
 from typing import Any, Final
 
+from echomq.helpers.text import counted
 from echomq.identity.errors import EchoMQError, InvalidInputError
-from echomq.identity.text import counted
 from echomq.protocol.backoff import Exponential, delay_ms
 from echomq.protocol.call import Call
 from echomq.runtime.active_jobs import ActiveJob, ActiveJobs

@@ -1,4 +1,4 @@
-"""Detects that one of a worker's loops is broken. `app/worker/breakdown.py` then stops the worker.
+"""Detects that one of a worker's loops is broken. `worker/breakdown.py` then stops the worker.
 
 A loop is broken if it ends by itself, or fails for `BROKEN_AFTER_S` in a row with foreign errors: those that are not
 the server's, the network's or a file's.

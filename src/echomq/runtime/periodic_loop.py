@@ -8,8 +8,8 @@ from abc import ABC, abstractmethod
 from contextlib import suppress
 from typing import Final, Self, TypeVar
 
+from echomq.helpers.text import counted
 from echomq.identity.errors import EchoMQError, InvalidInputError
-from echomq.identity.text import counted
 from echomq.protocol.backoff import Exponential, delay_ms
 from echomq.protocol.call import Call
 from echomq.protocol.keys import check_queue

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from echomq.identity.text import counted
+from echomq.helpers.text import counted
 from echomq.protocol.call import Call
 from echomq.protocol.errors import DENIED, UNKNOWN
 from echomq.wire.call_kinds import WRITE_CHECK

@@ -16,7 +16,7 @@ from typing import Final
 from uuid import uuid4
 from weakref import WeakSet
 
-from echomq.identity.forks import on_fork
+from echomq.helpers.forks import on_fork
 from echomq.identity.minter import minter
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.errors import EchoMQError

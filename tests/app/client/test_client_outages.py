@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from echomq import Dedup, EchoMQ, Job, flow
-from echomq.app.worker.worker import Worker
 from echomq.errors import ConnectError, DisconnectedError, EnqueueManyError, InvalidInputError, ServerError
 from echomq.wire.connectors.async_reconnect import Reconnector
 from echomq.wire.connectors.blocking_connection import BlockingConnection
+from echomq.worker.worker import Worker
 from support.consumer_scene import until
 from support.proxy import Proxy
 from support.servers import Server, free_port

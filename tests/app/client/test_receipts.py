@@ -13,7 +13,6 @@ from sqlalchemy.orm import Session
 from echomq import EchoMQ, Success, admin, chain, jobs, mint
 from echomq.app.client import send_order, stored_call
 from echomq.app.client.sending import send_batches
-from echomq.app.execution.callback_jobs import CallbackFactory
 from echomq.app.jobs.flow_tree import as_one
 from echomq.app.payload.encoding import decode
 from echomq.errors import ServerError
@@ -22,6 +21,7 @@ from echomq.outbox import Outbox
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs.audit import audit
 from echomq.protocol.verbs.callbacks import Callback
+from echomq.worker.execution.callback_jobs import CallbackFactory
 from support.apps import burst
 from support.colliding_proxy import OTHER_STATES, take_id
 

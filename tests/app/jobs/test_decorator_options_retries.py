@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from echomq import EchoMQ, Exponential, Fixed, Jitter, current_job, mint
-from echomq.app.execution.retry_decision import outcome_of_error
 from echomq.app.payload.encoding import decode
 from echomq.errors import JobDefinitionError
-from echomq.identity.times import MS
 from echomq.runtime import Claimed, Retry
+from echomq.times.milliseconds import MS
+from echomq.worker.execution.retry_decision import outcome_of_error
 
 
 def delays(of_job: dict[str, Any], of_send: dict[str, Any]) -> list[int]:

@@ -86,7 +86,7 @@ def test_jobs_defined_in_a_script_are_named_by_its_import_path(tmp_path: Path, p
         "from echomq import EchoMQ\nmq = EchoMQ('valkey://localhost:1')\n"
         "@mq.job\ndef work(): ...\nif __name__ == '__main__': print(work.name)\n"
     )
-    root = str(Path(inspect.getfile(EchoMQ)).parents[2])
+    root = str(Path(inspect.getfile(EchoMQ)).parents[1])
     env = {"PYTHONPATH": f"{root}:{tmp_path / 'src'}", "PATH": ""}
     out = subprocess.run(
         [sys.executable, *argv], cwd=tmp_path / cwd, env=env, capture_output=True, text=True, check=True

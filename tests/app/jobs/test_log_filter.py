@@ -176,7 +176,7 @@ SETUPS = {
 LOG_AND_RUN = """
 import sys
 write("in the web process")
-assert not [name for name in sys.modules if name.startswith(("echomq.runtime", "echomq.app.worker"))]
+assert not [name for name in sys.modules if name.startswith(("echomq.runtime", "echomq.worker"))]
 
 from echomq import EchoMQ, Worker
 mq = EchoMQ()

@@ -280,7 +280,7 @@ def test_middleware_class_is_instantiated_and_must_define_a_hook() -> None:
 
 
 def test_job_without_middleware_skips_the_middleware_runner(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("echomq.app.execution.dispatcher.MiddlewareRunner", None)  # nobody may ask for one
+    monkeypatch.setattr("echomq.worker.execution.dispatcher.MiddlewareRunner", None)  # nobody may ask for one
     done: list[int] = []
     job_of(mq, "plain", lambda: done.append(1)).enqueue()
     burst(mq)

@@ -14,7 +14,7 @@ from echomq import EchoMQ, Every
 from echomq.protocol.discovery import clock
 from echomq.protocol.keys import keys
 from echomq.runtime import Pump
-from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
+from echomq.runtime.schedule_firing.schedule_runner import ScheduleRunner
 from echomq.wire import aconnect
 from support.apps import burst
 from support.consumer_scene import until

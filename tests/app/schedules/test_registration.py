@@ -33,8 +33,8 @@ from echomq.protocol.keys import keys
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs.for_tests import make_due
 from echomq.protocol.views.schedule_view import schedule_page
-from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
-from echomq.scheduling import time_zones
+from echomq.runtime.schedule_firing.schedule_runner import ScheduleRunner
+from echomq.timetables import time_zones
 from echomq.wire import aconnect
 from support.frozen_clock import FrozenClock
 from support.proxy import Proxy

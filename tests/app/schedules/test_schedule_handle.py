@@ -205,7 +205,7 @@ def fire(mq: EchoMQ, queue: str) -> int:
 
     async def pump() -> int:
         from echomq.protocol.discovery import clock
-        from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
+        from echomq.runtime.schedule_firing.schedule_runner import ScheduleRunner
 
         conn = await mq.connection_factory().aconnect("test")
         try:

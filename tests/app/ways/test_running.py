@@ -248,7 +248,7 @@ async def differences(cell):
 def patient_with_cleanups(monkeypatch):
     """A cancelled coroutine is not abandoned, however slow the machine."""
     monkeypatch.setattr("echomq.runtime.consumer.abandoned_tasks.UNWIND_S", 60)
-    monkeypatch.setattr("echomq.app.execution.timeouts.UNWIND_S", 60)
+    monkeypatch.setattr("echomq.worker.execution.timeouts.UNWIND_S", 60)
     monkeypatch.setattr("echomq.runtime.consumer.shutdown.CANCEL_S", 60)
 
 

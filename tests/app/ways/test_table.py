@@ -31,14 +31,14 @@ from sqlalchemy.orm import sessionmaker
 
 import echomq
 from echomq import Dedup, EchoMQ, Hours, InvalidInputError, JobContext, State, mint
+from echomq.app.app_loader import TARGETS
 from echomq.app.client.send_options import NO_OPTIONS, OPTIONS
 from echomq.app.inspect.lanes import lanes
 from echomq.app.jobs.decorator_options import JobOptionsDict
-from echomq.app.processes.app_loader import TARGETS
-from echomq.app.testing.clock import Clock
 from echomq.integrations.sqlalchemy_outbox import Outbox
 from echomq.protocol.discovery import queues
 from echomq.protocol.keys import keys
+from echomq.testing.clock import Clock
 from support.apps import burst, live_worker
 from support.colliding_proxy import OTHER_STATES, CollidingProxy
 from support.deaths import kill

@@ -6,9 +6,9 @@ from contextlib import contextmanager
 import pytest
 
 from echomq import EchoMQ, Every
-from echomq.app.execution.unknown_jobs import IMPORTERS
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import cron, workers
+from echomq.worker.execution.unknown_jobs import IMPORTERS
 from support.apps import burst, live_worker
 from support.servers import wait_until
 

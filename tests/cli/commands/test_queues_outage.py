@@ -11,7 +11,7 @@ import pytest
 from echomq import EchoMQ
 from echomq.integrations.prometheus import Collector
 from echomq.protocol.keys import keys
-from echomq.runtime.maintenance.blocked_warning import BlockedWarning
+from echomq.runtime.schedule_firing.blocked_warning import BlockedWarning
 from support import shop as made_up
 from support.pages import show
 

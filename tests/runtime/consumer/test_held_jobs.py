@@ -1,4 +1,4 @@
-"""A job that still runs when its worker exits. `tests/app/worker/lifecycle/test_process_end.py` has the usual cases."""
+"""A job that still runs when its worker exits. `tests/worker/lifecycle/test_process_end.py` has the usual cases."""
 
 from __future__ import annotations
 

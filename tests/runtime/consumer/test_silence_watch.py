@@ -1,4 +1,4 @@
-"""When a primary counts as silent. tests/app/worker/test_worker_cluster_outages.py has what a worker does then."""
+"""When a primary counts as silent. tests/worker/test_worker_cluster_outages.py has what a worker does then."""
 
 from __future__ import annotations
 

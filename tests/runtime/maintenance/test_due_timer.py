@@ -308,7 +308,7 @@ async def test_stop_while_firing_schedules_does_not_wait_out_the_grace_period(
         await go_on.wait()
         return 1
 
-    monkeypatch.setattr("echomq.runtime.maintenance.schedule_runner.ScheduleRunner.fire", fire)
+    monkeypatch.setattr("echomq.runtime.schedule_firing.schedule_runner.ScheduleRunner.fire", fire)
     async with scene.consuming(beat_ms=MINUTE) as consumer:
         await consumer.parked.reach(1)
         scene.recur("tick", MINUTE, scene.raw.now_ms())

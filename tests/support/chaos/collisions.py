@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import Any
 
 from echomq.app.client import flow_sending, sending
-from echomq.app.execution.callback_jobs import CallbackFactory
 from echomq.identity.minter import Minter, minter, wall_clock_ms
+from echomq.worker.execution.callback_jobs import CallbackFactory
 from support.chaos.journal import Journal
 
 _TICK_MS = 20

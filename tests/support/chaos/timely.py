@@ -11,10 +11,10 @@ from contextlib import contextmanager
 from typing import Any
 
 from echomq import Hours, Snooze, current_job
-from echomq.app.execution.dispatcher import Dispatcher
 from echomq.protocol.call import Call
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import jobs
+from echomq.worker.execution.dispatcher import Dispatcher
 from support.chaos.app import claim_times, journal, mq, run
 from support.chaos.count import BACKOFF_S, CLOSED_S, HOURS_PERIOD_S
 from support.chaos.journal import label

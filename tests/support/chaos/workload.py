@@ -15,9 +15,9 @@ from datetime import timedelta
 from typing import Any
 
 from echomq import CatchUp, Cron, Every, Job, Worker, chain, current_job, flow, group, results
-from echomq.app.processes.app_loader import Address
-from echomq.app.worker.lifecycle.preload import preloaded
+from echomq.app.app_loader import Address
 from echomq.errors import DisconnectedError, EchoMQError, EnqueueManyError
+from echomq.worker.lifecycle.preload import preloaded
 from support.chaos import batches, bursts, composed, resuming, streams, timely, transactions
 from support.chaos.app import FOLDER, LIMITS, journal, limited_run, mq, run
 from support.chaos.count import BACKOFF_S

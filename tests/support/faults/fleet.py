@@ -12,9 +12,9 @@ from types import SimpleNamespace
 from typing import Any
 
 from echomq import EchoMQ, Worker
-from echomq.app.worker import worker
-from echomq.app.worker.declared_schedules import schedule_declarations
 from echomq.errors import EchoMQError, EnqueueManyError
+from echomq.worker import worker
+from echomq.worker.declared_schedules import schedule_declarations
 from support.faults.simulation import scheduler
 from support.faults.simulation.scheduler import Process
 from support.faults.simulation.threads import start_in

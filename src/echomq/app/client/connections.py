@@ -14,8 +14,8 @@ from functools import cached_property
 from echomq.app.client.concurrent_sends import ConcurrentSends
 from echomq.app.client.loop_thread import LoopThread
 from echomq.app.client.result_waiter import ResultWaiter
-from echomq.identity.forks import notice_fork, on_fork
-from echomq.identity.interruptions import uninterrupted
+from echomq.helpers.forks import notice_fork, on_fork
+from echomq.helpers.interruptions import uninterrupted
 from echomq.protocol.errors import EchoMQError, copy_of
 from echomq.protocol.validation import name_of
 from echomq.wire import FENCE, AsyncConnector, Connector, ConnectorOptions, Wire, fork

@@ -18,8 +18,8 @@ from echomq.app.client.receipts import new_token
 from echomq.app.client.send_options import NO_OPTIONS
 from echomq.app.client.send_order import with_later_ids
 from echomq.app.client.watched_sends import WatchedSend
+from echomq.helpers.interruptions import uninterrupted
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.interruptions import uninterrupted
 from echomq.identity.minter import mint, minter
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import DisconnectedError, Refusal, ServerFullError, StateError, WireError, decode_refusal

@@ -1,14 +1,14 @@
-"""`Hours`: the hours in which a job may start. The logic is in `scheduling/`, which is imported on first use."""
+"""`Hours`: the hours in which a job may start. The logic is in `timetables/`, which is imported on first use."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import datetime, tzinfo
 
-from echomq.app.times import DaysOff, instant_ms
+from echomq.app.time_arguments import DaysOff, instant_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import wall_clock_ms
-from echomq.identity.times import utc_datetime
+from echomq.times.milliseconds import utc_datetime
 
 
 class Hours:
@@ -42,13 +42,13 @@ class Hours:
     def __init__(
         self, hours: str, /, *, tz: str | tzinfo, days: str = "*", exclude: DaysOff | Sequence[DaysOff] = ()
     ) -> None:
-        from echomq.scheduling.hours_text import stored_hours
+        from echomq.timetables.hours_text import stored_hours
 
         self._stored = stored_hours(hours, days, tz, exclude)
         self.next_open()
 
     def __repr__(self) -> str:
-        from echomq.scheduling.hours_text import hours_words
+        from echomq.timetables.hours_text import hours_words
 
         return f"<hours {hours_words(self._stored)}>"
 
@@ -65,9 +65,9 @@ class Hours:
 
     def next_open(self, at: datetime | None = None) -> datetime:
         """Return `at` (default: now) if it is within the hours, or else their next opening time, in their time zone."""
-        from echomq.scheduling.hours_opening import opening_ms
-        from echomq.scheduling.hours_text import parts_of
-        from echomq.scheduling.time_zones import local_time
+        from echomq.timetables.hours_opening import opening_ms
+        from echomq.timetables.hours_text import parts_of
+        from echomq.timetables.time_zones import local_time
 
         at_ms = wall_clock_ms() if at is None else instant_ms("at", at)
         return local_time(utc_datetime(opening_ms(self._stored, at_ms)), parts_of(self._stored)[2])

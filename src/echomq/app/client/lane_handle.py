@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Unpack
 
 from echomq.app.client.client import Client
-from echomq.app.times import Seconds, SpanDict, wait_ms
+from echomq.app.time_arguments import Seconds, SpanDict, wait_ms
 from echomq.protocol.call import Call
 from echomq.protocol.keys import check_queue
 from echomq.protocol.verbs import lanes

@@ -11,9 +11,9 @@ from concurrent.futures import CancelledError, Future
 from typing import Any, Final, TypeVar
 
 from echomq._system import system
+from echomq.helpers.forks import notice_fork, on_fork
+from echomq.helpers.interruptions import uninterrupted
 from echomq.identity.errors import EchoMQError
-from echomq.identity.forks import notice_fork, on_fork
-from echomq.identity.interruptions import uninterrupted
 from echomq.protocol.errors import DisconnectedError
 from echomq.wire import fork
 

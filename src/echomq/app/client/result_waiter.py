@@ -15,8 +15,8 @@ from itertools import chain, islice, repeat
 from typing import Final
 
 from echomq.app.client.no_worker_warning import NoWorkerWarning
+from echomq.helpers.text import counted
 from echomq.identity.errors import EchoMQError
-from echomq.identity.text import counted
 from echomq.protocol.errors import ConnectError, DisconnectedError, OverloadedError, ServerError
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State

@@ -24,7 +24,7 @@ from echomq.app.client.send_options import NO_OPTIONS
 from echomq.app.client.send_order import any_ordered, sections
 from echomq.app.client.sender_events import announce_added, is_observed, observed
 from echomq.app.client.watched_sends import WatchedSend, is_watched
-from echomq.identity import interruptions
+from echomq.helpers import interruptions
 from echomq.identity.id_format import unix_ms
 from echomq.identity.minter import mint, minter, wall_clock_ms
 from echomq.protocol.call import Call, Plan

@@ -15,9 +15,9 @@ from echomq.app.client.planned import Planned, Send
 from echomq.app.client.receipts import receipt_of, with_token
 from echomq.app.client.send_options import OPTIONS, Place, RunAt, SendOptions, stored_options
 from echomq.app.client.send_order import any_ordered, with_ids
+from echomq.helpers.text import cut
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import mint, wall_clock_ms
-from echomq.identity.text import cut
 from echomq.protocol.verbs.flows import OnDeath
 
 REMEMBER_MS: Final = 3_600_000

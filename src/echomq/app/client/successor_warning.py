@@ -6,7 +6,7 @@ import logging
 import sys
 from typing import Final
 
-from echomq.identity.text import cut
+from echomq.helpers.text import cut
 
 log: Final = logging.getLogger("echomq")
 

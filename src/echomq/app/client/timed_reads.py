@@ -15,7 +15,7 @@ from threading import TIMEOUT_MAX
 from typing import Final, TypeVar
 
 from echomq.app.client.backend import Connected
-from echomq.identity.interruptions import uninterrupted
+from echomq.helpers.interruptions import uninterrupted
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.errors import DisconnectedError
 from echomq.wire.daemon_threads import start_call

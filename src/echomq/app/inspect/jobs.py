@@ -22,8 +22,7 @@ from echomq.app.payload.encoding import Envelope, decode_body, local_slot
 from echomq.app.payload.placeholders import placeholders_of
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codecs
-from echomq.identity.text import cut, first_line
-from echomq.identity.times import instant
+from echomq.helpers.text import cut, first_line
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
 from echomq.protocol.errors import ServerError, cause_first, failed_children
@@ -35,6 +34,7 @@ from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.lane_view import LaneView
 from echomq.protocol.views.memo_view import Recorded, recorded
 from echomq.protocol.views.queue_view import QueueView, minted_ms
+from echomq.times.milliseconds import instant
 
 _PLAIN: Final = ReturnValue("", None, Codecs(None), 0)
 

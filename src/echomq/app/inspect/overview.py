@@ -14,7 +14,6 @@ from typing import Final
 from echomq.app.errors import EnvelopeError
 from echomq.app.inspect.trouble import trouble_in
 from echomq.app.payload.encoding import Envelope, decode, name_in
-from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
 from echomq.protocol.views import blocked_schedules, declined_view, failing_jobs, lane_view, queue_view
@@ -24,6 +23,7 @@ from echomq.protocol.views.failing_jobs import FailingJobs
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.lane_view import LaneSample, LaneView
 from echomq.protocol.views.queue_view import QueueView, minted_ms
+from echomq.times.milliseconds import instant
 
 MANY_LANES: Final = 1_000
 """A queue with more lanes than this may be summarized from a sample."""

@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from echomq.app.inspect.jobs import JobInfo, info_of_details
-from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
@@ -14,6 +13,7 @@ from echomq.protocol.replies import State
 from echomq.protocol.views import job_view
 from echomq.protocol.views.job_details import details
 from echomq.protocol.views.queue_view import minted_ms
+from echomq.times.milliseconds import instant
 
 
 def last_runs(queue: str, ids: Iterable[str | None]) -> Plan[list[JobInfo]]:

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from echomq.app.inspect.queue_names import Scope, some_listed
-from echomq.identity.text import cut
+from echomq.helpers.text import cut
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.cluster_nodes import IS_REPLICA, primaries_by_address
 from echomq.protocol.composition import together

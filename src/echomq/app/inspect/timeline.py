@@ -17,13 +17,13 @@ from typing import Final
 from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.overview import envelope_of
 from echomq.app.payload.encoding import Envelope, first_due_ms
-from echomq.identity.text import counted
-from echomq.identity.times import instant, utc_datetime
+from echomq.helpers.text import counted
 from echomq.protocol.errors import is_stall
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_details import FailedAttempt, JobDetails
 from echomq.protocol.views.memo_view import Recorded, run_times
 from echomq.protocol.views.queue_view import number
+from echomq.times.milliseconds import instant, utc_datetime
 
 RECORDED: Final = ("step", "cursor", "sleep", "signal", "gather")
 """The kinds of timeline span that come from the job's memo. Such a span has the name that the job's code gave it."""

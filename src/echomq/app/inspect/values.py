@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from enum import Enum
 from typing import Any, cast
 
-from echomq.identity.times import as_ms
+from echomq.times.milliseconds import as_ms
 
 
 def as_json(info: Any, without: Collection[str] = ()) -> dict[str, object]:

@@ -10,7 +10,7 @@ from functools import wraps
 from typing import Final, SupportsFloat, TypeGuard, cast
 
 from echomq.app.errors import JobDefinitionError
-from echomq.app.times import Seconds, wait_ms
+from echomq.app.time_arguments import Seconds, wait_ms
 from echomq.protocol.backoff import Exponential, Fixed, Jitter, Policy, check_policy, delay_ms
 
 MAX_ATTEMPTS: Final = 13

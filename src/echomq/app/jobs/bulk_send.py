@@ -11,8 +11,8 @@ from echomq.app.client.planned import Send
 from echomq.app.client.sending import BATCH_BYTES, Chunk, Sent, asend_batches, batch_size, send_batches
 from echomq.app.jobs.flow_tree import CallOrFlow, Flow, as_one
 from echomq.app.jobs.job_function import Bound, handle_of, send_of
+from echomq.helpers.interruptions import uninterrupted
 from echomq.identity.errors import EchoMQError, InvalidInputError
-from echomq.identity.interruptions import uninterrupted
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs.admission import Admitted
 

@@ -1,6 +1,6 @@
 """The rule for exception groups: a group counts as the exceptions in it if they agree on whether the job runs again.
 
-Otherwise the group is an error of its own class. identity/exception_groups.py finds the exceptions in a group.
+Otherwise the group is an error of its own class. helpers/exception_groups.py finds the exceptions in a group.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from typing import Final
 
 from echomq.app.jobs.decorator_options import JobOptions
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Retry, Snooze, Suspended, retry_in
-from echomq.identity.exception_groups import is_real_error, leaves_of
+from echomq.helpers.exception_groups import is_real_error, leaves_of
 from echomq.protocol.errors import JobCancelledError
 
 _PRECEDENCE: Final[dict[type[BaseException], int]] = {

@@ -13,9 +13,9 @@ from echomq.app.client.job_handle import Job
 from echomq.app.client.planned import Planned, new_send
 from echomq.app.jobs.job_function import Bound, argument_text, call_text, handle_of
 from echomq.app.payload.placeholders import source_text
-from echomq.app.times import Seconds
+from echomq.app.time_arguments import Seconds
+from echomq.helpers.text import counted
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.text import counted
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs.flows import Node, OnDeath
 

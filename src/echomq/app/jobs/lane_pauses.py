@@ -1,6 +1,6 @@
 """Tracks the lanes that jobs in this process have paused, so that the worker starts no more jobs from them.
 
-The server only stops further claims. For how an already claimed job is released, see `execution/start_rules.py`.
+The server only stops further claims. `worker/execution/start_rules.py` releases a job that is already claimed.
 """
 
 from __future__ import annotations

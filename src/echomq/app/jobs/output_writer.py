@@ -16,7 +16,7 @@ from typing import Final
 from weakref import WeakSet
 
 from echomq.app.jobs.job_context import JobContext
-from echomq.identity.once import Once
+from echomq.helpers.once import Once
 from echomq.protocol.call import Call
 from echomq.protocol.errors import EchoMQError, StaleTokenError
 from echomq.protocol.verbs import output

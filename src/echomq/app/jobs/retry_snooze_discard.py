@@ -6,10 +6,10 @@ import sys
 from datetime import timedelta
 from typing import Final, Unpack, cast
 
-from echomq.app.times import Seconds, SpanDict, wait_ms
+from echomq.app.time_arguments import Seconds, SpanDict, wait_ms
+from echomq.helpers.exception_groups import ControlFlow
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.exception_groups import ControlFlow
-from echomq.identity.times import format_duration
+from echomq.times.milliseconds import format_duration
 
 
 class Instruction(Exception, ControlFlow):  # noqa: N818  (an instruction, not an error)

@@ -17,7 +17,7 @@ from echomq.app.payload.json_values import encode_value, why_not_as_shown
 from echomq.app.payload.memo_values import ItemValue
 from echomq.app.payload.return_values import NOT_KEPT, UnusableResult, return_annotation, unset_bytes
 from echomq.app.payload.user_codecs import Codecs
-from echomq.identity import interruptions
+from echomq.helpers import interruptions
 from echomq.identity.errors import EchoMQError, InvalidInputError
 
 _ITEMS_PER_TURN: Final = 16

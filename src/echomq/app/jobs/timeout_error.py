@@ -1,6 +1,6 @@
 """The option `timeout_error`: the classes that a timeout may raise in a function, and the error that the attempt gets.
 
-`app/worker/interrupter.py` raises the exception.
+`worker/inside_job_process/interrupter.py` raises the exception.
 """
 
 from __future__ import annotations

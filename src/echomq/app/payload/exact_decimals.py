@@ -14,7 +14,7 @@ from typing import Any
 from echomq.app.payload.argument_types import ArgumentType
 from echomq.app.payload.signature import Parameter
 from echomq.app.payload.unset_fields import parts_of, without_root
-from echomq.identity.loaded_modules import loaded
+from echomq.helpers.loaded_modules import loaded
 
 
 def with_all_digits(parameter: Parameter, text: str, value: object) -> object:

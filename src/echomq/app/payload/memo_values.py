@@ -14,8 +14,8 @@ from echomq.app.payload.model_input import encode_as_input, encode_as_input_and_
 from echomq.app.payload.return_types import converter_for
 from echomq.app.payload.return_values import NOT_KEPT, ReturnValue
 from echomq.app.payload.user_codecs import Codecs
+from echomq.helpers.interruptions import uninterrupted
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.interruptions import uninterrupted
 from echomq.protocol.limits import MAX_STEP_NAME
 from echomq.protocol.validation import new_name
 

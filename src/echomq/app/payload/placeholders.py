@@ -16,7 +16,7 @@ from echomq.app.payload.json_values import EMPTY, Placeholder
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.unset_fields import Unset
 from echomq.app.payload.user_codecs import Codecs
-from echomq.identity.text import cut
+from echomq.helpers.text import cut
 from echomq.protocol.call import Plan
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import flows

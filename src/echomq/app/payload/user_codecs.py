@@ -8,8 +8,8 @@ from typing import Protocol, cast, runtime_checkable
 
 from echomq.app.errors import EnvelopeError, SerializationError
 from echomq.app.payload.value_errors import full_reason
+from echomq.helpers.text import cut
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.text import cut
 from echomq.protocol.validation import name_of
 
 

@@ -27,8 +27,8 @@ def next_run_of(
     old: ScheduleRecord | None, now_ms: int, name: str, definition: ScheduleDefinition, timing: Timing
 ) -> NextRun:
     """Work out a schedule's next run, keeping the current one unless the timing has changed."""
-    from echomq.scheduling.missed_runs import schedule_times
-    from echomq.scheduling.zone_change import in_new_zone
+    from echomq.timetables.missed_runs import schedule_times
+    from echomq.timetables.zone_change import in_new_zone
 
     old = old and (in_new_zone(old, definition, now_ms) or old)
     history = ScheduleHistory() if old is None else history_with_slot(old)
@@ -71,7 +71,7 @@ def next_run_of(
 
 def same_times(before: ScheduleDefinition, new: ScheduleDefinition) -> bool:
     """Whether two definitions name the same times, however they are spelled. Exclusions are ignored."""
-    from echomq.scheduling.timetable import Timetable
+    from echomq.timetables.timetable import Timetable
 
     if before.after_end != new.after_end or (before.anchor_ms is None) != (new.anchor_ms is None):
         return False
@@ -88,7 +88,7 @@ def _first_slot(
 
     The result is not in the past, and not before `last_ms`, the scheduled time of the schedule's last run.
     """
-    from echomq.scheduling.missed_runs import schedule_times
+    from echomq.timetables.missed_runs import schedule_times
 
     base_ms, after_ms = timing.base_ms, max(timing.rounded_now_ms(now_ms), -1 if last_ms is None else last_ms)
     if definition.every_ms is not None and base_ms is None:
@@ -109,7 +109,7 @@ def _sooner_first_run(
 
     A later time is ignored, because a longer `first_in` looks like the same one after a restart.
     """
-    from echomq.scheduling.missed_runs import schedule_times
+    from echomq.timetables.missed_runs import schedule_times
 
     limit_ms = (history_with_slot(old).slot_ms or 0) - _SAME_TIME_MS
     if timing.first_in_ms is None or old.history.last_run_ms is not None or now_ms + timing.first_in_ms >= limit_ms:

@@ -3,7 +3,7 @@
 Two queues may be on two servers, so a move is not atomic: the schedule is copied first and deleted last. The copy
 names the old queue. So the next registration deletes what a crash has left there, or what older code has stored again.
 
-For the schedules that are declared in code, see `app/worker/declared_schedules/schedule_handover.py`.
+For the schedules that are declared in code, see `worker/declared_schedules/schedule_handover.py`.
 """
 
 from __future__ import annotations

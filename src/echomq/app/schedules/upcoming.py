@@ -20,7 +20,7 @@ from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleKind, S
 from echomq.protocol.views import job_view, job_walk, schedule_view
 from echomq.protocol.views.job_view import Cut, JobView
 from echomq.protocol.views.schedule_view import SchedulePage
-from echomq.scheduling.coming_runs import coming_runs
+from echomq.timetables.coming_runs import coming_runs
 
 DAY_MS: Final = 86_400_000
 MOST_PENDING: Final = 40

@@ -8,7 +8,7 @@ import typer
 
 from echomq.cli.searching import name_hint
 from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, known_queues
-from echomq.identity.times import as_ms, format_duration
+from echomq.times.milliseconds import as_ms, format_duration
 
 if TYPE_CHECKING:
     from echomq.app.inspect.history import HistoryPoint

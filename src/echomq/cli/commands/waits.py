@@ -7,7 +7,7 @@ from typing import Annotated, Final
 import typer
 
 from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, integer, known_queues
-from echomq.identity.text import counted
+from echomq.helpers.text import counted
 
 HEADINGS: Final = ("queue", "name", "waits for", ">jobs")
 

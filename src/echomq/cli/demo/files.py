@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from echomq.identity.text import printable
+from echomq.helpers.text import printable
 
 SKIPPED_FOLDERS = frozenset({"site-packages", "__pycache__"})
 """Folders skipped in the standard library: they hold third-party code, or change as Python runs."""

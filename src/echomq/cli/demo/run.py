@@ -29,7 +29,7 @@ from echomq.protocol.verbs import jobs, metrics
 from echomq.protocol.verbs.for_tests import delete_queues
 
 if TYPE_CHECKING:
-    from echomq.app.worker.worker import Worker
+    from echomq.worker.worker import Worker
 
 T = TypeVar("T")
 
@@ -209,8 +209,8 @@ def _worker_process(queue: str, home: Path, scratch: Path) -> Generator[subproce
 
 def main(queue: str, home: str, scratch: str, demo_pid: str) -> None:
     """Serve the demo's queues until standard input ends."""
-    from echomq.app.worker.lifecycle.own_process import new_runner
-    from echomq.app.worker.worker import Worker
+    from echomq.worker.lifecycle.own_process import new_runner
+    from echomq.worker.worker import Worker
 
     mq = demo_jobs(queue, Path(home), Path(scratch) / RECORDS).mq
     worker = Worker(mq, concurrency=CONCURRENCY)

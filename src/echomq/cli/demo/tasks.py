@@ -8,7 +8,7 @@ from pathlib import Path
 
 from echomq import EchoMQ, Snooze, current_job
 from echomq.app.jobs.job_function import PlainJob
-from echomq.app.times import instant_ms
+from echomq.app.time_arguments import instant_ms
 from echomq.cli.demo.records import RecordKind, RecordWriter, RunRecord, hash_once
 from echomq.identity.minter import wall_clock_ms
 

@@ -10,10 +10,10 @@ from echomq.dashboard.forms.question import Question, Report
 from echomq.dashboard.markup import html, join
 from echomq.dashboard.page_context import FieldError, Visit, errors_of_field
 from echomq.dashboard.page_parts import hidden, moment, short
-from echomq.identity.text import counted
-from echomq.identity.times import utc_datetime
+from echomq.helpers.text import counted
 from echomq.protocol.replies import Admission
 from echomq.protocol.schedule_store import ScheduleStore
+from echomq.times.milliseconds import utc_datetime
 
 _FROM: Final = Field("from", "From", ", such as 2026-03-01, monday 9:00 or 7d")
 _UNTIL: Final = Field("to", "Until", " (exclusive; now by default)", ("now", "today"))

@@ -11,14 +11,14 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Final, NamedTuple
 
-from echomq.app.times import span_ms
+from echomq.app.time_arguments import span_ms
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Visit, errors_of_field
 from echomq.dashboard.page_parts import sentence
-from echomq.identity.text import cut
-from echomq.identity.times import MS, parse_duration, utc_datetime
+from echomq.helpers.text import cut
 from echomq.protocol.errors import InvalidInputError
-from echomq.scheduling.time_zones import zone
+from echomq.times.milliseconds import MS, parse_duration, utc_datetime
+from echomq.timetables.time_zones import zone
 
 _NUMBER: Final = re.compile(r"[0-9]{1,15}|[0-9]{1,3}(?:,[0-9]{3}){1,4}")
 

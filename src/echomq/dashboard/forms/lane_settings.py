@@ -10,10 +10,10 @@ from echomq.dashboard.forms.question import Question, Report
 from echomq.dashboard.markup import html
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import short
-from echomq.identity.times import format_duration
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.lane_rules import stored_rate
 from echomq.protocol.verbs import lanes
+from echomq.times.milliseconds import format_duration
 
 _LIMIT: Final = Field("limit", "Jobs at once")
 _RATE: Final = Field("rate", "Rate", ", such as 10/s or 100/1m")

@@ -14,10 +14,10 @@ from echomq.dashboard.forms.question import Question, Report
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import short
-from echomq.identity.text import counted
-from echomq.identity.times import MS, format_duration, parse_duration, parse_rate
+from echomq.helpers.text import counted
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.views import queue_view
+from echomq.times.milliseconds import MS, format_duration, parse_duration, parse_rate
 
 
 class _Limit(NamedTuple):

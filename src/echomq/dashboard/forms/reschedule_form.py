@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from echomq.app.times import instant_ms, wait_ms
+from echomq.app.time_arguments import instant_ms, wait_ms
 from echomq.dashboard.forms.fields import Field, reader_time, zone_field
 from echomq.dashboard.forms.question import Question, Report
 from echomq.dashboard.markup import html
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import short
-from echomq.identity.instants import is_span, parse_instant
-from echomq.identity.times import MS, parse_duration
 from echomq.protocol.verbs.jobs import reschedule_job
+from echomq.times.instants import is_span, parse_instant
+from echomq.times.milliseconds import MS, parse_duration
 
 _WHEN: Final = Field("when", "New time", ", such as tomorrow 9:00, 2027-01-04 9:00 or in 2h")
 

@@ -10,7 +10,7 @@ from echomq.dashboard.forms.question import Question, Report
 from echomq.dashboard.markup import html, join
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import note, short
-from echomq.identity.text import cut
+from echomq.helpers.text import cut
 from echomq.protocol.replies import State
 
 _VALUE: Final = Field("json", "Value", ", as JSON", rows=6)

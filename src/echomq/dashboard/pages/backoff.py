@@ -11,10 +11,10 @@ from echomq.app.jobs.decorator_options import JobOptions
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import time_tabs
-from echomq.identity.text import cut
-from echomq.identity.times import format_duration
+from echomq.helpers.text import cut
 from echomq.protocol.backoff import Exponential, Fixed, Jitter, Policy, delay_ms
 from echomq.protocol.errors import InvalidInputError
+from echomq.times.milliseconds import format_duration
 
 _MAX_DELAYS: Final = 10_000
 """The maximum number of a custom policy's delays to compute. Later ones are assumed to equal the last computed one."""

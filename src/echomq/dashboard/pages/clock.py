@@ -18,11 +18,11 @@ from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import digest, moment, short, time_tabs
-from echomq.identity.text import cut
-from echomq.identity.times import as_ms, format_duration, utc_datetime
+from echomq.helpers.text import cut
 from echomq.protocol.limits import listed
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_view import JobView
+from echomq.times.milliseconds import as_ms, format_duration, utc_datetime
 
 _MAX_QUEUES: Final = 100
 _PER_PAGE: Final = 20

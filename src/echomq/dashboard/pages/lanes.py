@@ -16,7 +16,7 @@ from echomq.dashboard.filters import filter_form
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import number, short
-from echomq.identity.text import counted
+from echomq.helpers.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import of_readable, one, together
 from echomq.protocol.views import job_view, lane_view

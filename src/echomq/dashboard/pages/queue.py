@@ -9,7 +9,7 @@ from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import dot, link, short
 from echomq.dashboard.pages import failures
-from echomq.identity.text import cut
+from echomq.helpers.text import cut
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
 

@@ -16,8 +16,7 @@ from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import below, dot, duration, empty, link, moment, section, short
 from echomq.dashboard.pages import schedules
-from echomq.identity.text import counted, cut
-from echomq.identity.times import format_duration, instant
+from echomq.helpers.text import counted, cut
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import InvalidInputError, ServerError
 from echomq.protocol.replies import State
@@ -25,6 +24,7 @@ from echomq.protocol.schedule_records import ScheduleDefinition
 from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.views import queue_view
 from echomq.protocol.views.job_details import LONG, Field
+from echomq.times.milliseconds import format_duration, instant
 
 _NEXT_RUNS_SHOWN: Final = 5
 _OVERLAPS: Final = {

@@ -14,7 +14,7 @@ from echomq.dashboard.filters import filter_form
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import below, dot, duration, link, short
-from echomq.identity.text import counted
+from echomq.helpers.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, together
 from echomq.protocol.schedule_records import ScheduleKind

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from echomq.dashboard import page_parts
 from echomq.dashboard.markup import html
 from echomq.dashboard.page_context import Visit
-from echomq.identity.times import instant
 from echomq.protocol import discovery
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.composition import one, or_refusal
 from echomq.protocol.errors import ServerError
 from echomq.protocol.replies import as_int, as_list, text_of
+from echomq.times.milliseconds import instant
 
 
 def facts(visit: Visit, home: str) -> Iterator[tuple[str, object, str]]:

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from echomq.identity.text import cut_to
+from echomq.helpers.text import cut_to
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import repeat_if_moved
 from echomq.protocol.composition import mapped

@@ -7,7 +7,6 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, cast
 
-from echomq.identity.times import instant
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import last_attempt
 from echomq.protocol.fast_values import Record
@@ -18,6 +17,7 @@ from echomq.protocol.validation import MAX_PAYLOAD, priority_in
 from echomq.protocol.verbs.admission import NO_MAP, Options
 from echomq.protocol.views.handle_view import progress_value
 from echomq.protocol.views.queue_view import minted_ms, number, score_ms, text_or_none
+from echomq.times.milliseconds import instant
 
 LONG: Final = 4_096
 """How many bytes of a payload or an error are read for a listing."""

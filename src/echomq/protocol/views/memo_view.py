@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-from echomq.identity.text import counted
+from echomq.helpers.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State

@@ -1,6 +1,6 @@
 """One timer for many deadlines, most of which are dropped long before they are due.
 
-For how a job's timeout is set and extended, see `app/execution/timeouts.py`.
+For how a job's timeout is set and extended, see `worker/execution/timeouts.py`.
 """
 
 from __future__ import annotations

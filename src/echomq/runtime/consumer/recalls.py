@@ -1,6 +1,6 @@
 """Recalls the jobs that other workers have declined and that this worker can run (protocol §5).
 
-For the side of the worker that declines a job, see `app/execution/declining.py`.
+For the side of the worker that declines a job, see `worker/execution/declining.py`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Final
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.replies import Claims, Idle
 from echomq.protocol.verbs import declined
-from echomq.runtime.maintenance.heartbeat import DeclaringWorker, WorkerIdentity
+from echomq.runtime.heartbeat import DeclaringWorker, WorkerIdentity
 from echomq.wire import AsyncConnector
 
 _WATCH_S: Final = 1.1 * declined.NOTICE_MS / 1_000

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Final
 
-from echomq.identity.text import counted
+from echomq.helpers.text import counted
 from echomq.runtime.active_jobs import ActiveJob, ActiveJobs
 from echomq.runtime.consumer.handler_runner import Runner
 from echomq.runtime.maintenance.chores import SIGN_OFF_S

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from echomq.identity.text import counted
+from echomq.helpers.text import counted
 from echomq.protocol.call import Arg, Call, Plan
 from echomq.protocol.keys import check_queue, keys
 from echomq.protocol.replies import as_int

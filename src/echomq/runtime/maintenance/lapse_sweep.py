@@ -1,6 +1,6 @@
 """The sweep for expired leases: their jobs become pending again, or dead if they have stalled too often.
 
-For what an app's worker then does with such a job, see `app/execution/lapsed_jobs.py`.
+For what an app's worker then does with such a job, see `worker/execution/lapsed_jobs.py`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from functools import partial
 from time import monotonic
 from typing import Final
 
-from echomq.identity.text import counted
+from echomq.helpers.text import counted
 from echomq.protocol.call import Call
 from echomq.protocol.errors import STALLED, EchoMQError
 from echomq.protocol.replies import Claimed, Sweep

@@ -19,14 +19,14 @@ from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.events.observers import Telemetry, hub
 from echomq.runtime.events.publisher import published
+from echomq.runtime.heartbeat import Heartbeat, WorkerIdentity, identity
 from echomq.runtime.lease_keeper import LeaseKeeper
 from echomq.runtime.maintenance.chores import Chore, Chores
 from echomq.runtime.maintenance.due_timer import PROMOTE_BATCH, DueTimer, next_due_calls
-from echomq.runtime.maintenance.heartbeat import Heartbeat, WorkerIdentity, identity
 from echomq.runtime.maintenance.lapse_sweep import LapseSweep
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths
-from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
 from echomq.runtime.periodic_loop import BEAT_MS, Loop
+from echomq.runtime.schedule_firing.schedule_runner import ScheduleRunner
 from echomq.runtime.standalone.pump import advance
 from echomq.runtime.wakes.listener import WAKES_AT_STOP, WakeListener, pass_wake_on
 from echomq.runtime.wakes.wake_source import NEVER_S, Sleeper, WakeSource

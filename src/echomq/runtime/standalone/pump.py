@@ -14,8 +14,8 @@ from echomq.runtime.events.publisher import published
 from echomq.runtime.maintenance.chores import Chore, Chores
 from echomq.runtime.maintenance.due_timer import PROMOTE_BATCH
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths
-from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
 from echomq.runtime.periodic_loop import BEAT_MS, Loop
+from echomq.runtime.schedule_firing.schedule_runner import ScheduleRunner
 from echomq.wire import AsyncConnector
 
 _PROMOTING_S: Final = 0.1

@@ -9,8 +9,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from echomq.helpers.text import counted
 from echomq.identity.errors import EchoMQError
-from echomq.identity.text import counted
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import ServerError
 from echomq.protocol.many_queues import take_wakes

@@ -13,8 +13,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final, TypeAlias, cast
 
-from echomq.identity.forks import on_fork
-from echomq.identity.once import Once
+from echomq.helpers.forks import on_fork
+from echomq.helpers.once import Once
 from echomq.protocol.call import Call
 from echomq.protocol.cluster_nodes import IS_CLUSTER, SLOT_RANGES, AnnouncedNode, SlotRange
 from echomq.protocol.errors import DENIED, ConnectError, EchoMQError, ServerError, decode_refusal, refusal_of

@@ -22,7 +22,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 from weakref import WeakSet
 
-from echomq.identity.text import counted
+from echomq.helpers.text import counted
 from echomq.protocol.backoff import delay_ms
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import (

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Final, TypeAlias, TypeVar
 
-from echomq.identity.text import counted
+from echomq.helpers.text import counted
 from echomq.protocol.call import Call
 from echomq.protocol.errors import DisconnectedError, EchoMQError, OverloadedError
 from echomq.wire.cluster.node_state import NodeState, node_options

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterator
 from types import TracebackType
 
-from echomq.identity.forks import notice_fork, on_fork
+from echomq.helpers.forks import notice_fork, on_fork
 from echomq.protocol.backoff import delay_ms
 from echomq.protocol.call import Reply
 from echomq.protocol.errors import ConnectError, EchoMQError

@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from echomq.identity.forks import notice_fork, on_fork
+from echomq.helpers.forks import notice_fork, on_fork
 from echomq.protocol.errors import EmbeddedServerError
 from echomq.wire.embedded.folder import Folder, unusable
 from echomq.wire.embedded.server_supervisor import same_file

@@ -12,8 +12,8 @@ from contextlib import suppress
 import pytest
 
 from echomq import Depends, Discard, EchoMQ, JobContext, Middleware, State, current_job
-from echomq.app.execution import timeouts
 from echomq.app.jobs.resuming import memo
+from echomq.worker.execution import timeouts
 from support.apps import burst, state_is
 from support.consumer_scene import until
 from support.resuming import death, entries

@@ -18,8 +18,8 @@ from cases.base import Committing, InTransaction, refreshed
 from echomq import InvalidInputError, Worker, chain, mint, previous
 from echomq.django import _outbox, drain, mq, outbox
 from echomq.django.models import OnceKey, OutboxRow
+from echomq.helpers.once import Once
 from echomq.identity.minter import Minter
-from echomq.identity.once import Once
 from echomq.telemetry import hub
 from support.servers import wait_until
 

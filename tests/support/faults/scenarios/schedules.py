@@ -4,7 +4,7 @@ import time
 from datetime import timedelta
 
 from echomq import CatchUp, Every, current_job
-from echomq.runtime.maintenance import simultaneous_schedules
+from echomq.runtime.schedule_firing import simultaneous_schedules
 from support.faults.scenarios import scenario, variants
 from support.faults.simulation.scheduler import START
 

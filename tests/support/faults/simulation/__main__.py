@@ -31,7 +31,7 @@ def _load_echomq(socket_path: str) -> None:
     scheduler.install()
     determinism.install()
     queue.SimpleQueue = threads.SimpleQueue
-    for name in ("protocol", "wire", "scheduling", "app"):
+    for name in ("protocol", "wire", "timetables", "app", "worker"):
         _import_layer(name)
     determinism.fix_set_order(_import_layer("runtime"))
     from echomq.protocol.errors import decode_refusal

@@ -8,7 +8,7 @@ import time
 
 from echomq import Failure, Hours, Snooze, Success, admin, current_job, flow, jobs
 from echomq.protocol.keys import keys
-from echomq.runtime.maintenance.heartbeat import HEARTBEAT_S
+from echomq.runtime.heartbeat import HEARTBEAT_S
 from support.faults.timeliness.measures import Logged, Observed, Recurring, Timed
 
 URGENT = {"priority": 100}

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from echomq import Failure, flow, jobs
-from echomq.app.execution import unknown_jobs
+from echomq.worker.execution import unknown_jobs
 from support.deaths import kill
 from support.faults.timeliness.measures import LOAD_S
 

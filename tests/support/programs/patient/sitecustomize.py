@@ -8,9 +8,9 @@ import sys
 from importlib.machinery import PathFinder, SourceFileLoader
 
 LIMITS = {
-    "echomq.app.worker.lifecycle.own_process": {"MARGIN_S": 300, "CLEANUP_TIMEOUT_S": 60},
-    "echomq.app.worker.stopping": {"_OVERDUE_S": 300},
-    "echomq.app.worker.supervisor": {"_OVERDUE_S": 60, "_LAST_MESSAGE_S": 60},
+    "echomq.worker.lifecycle.own_process": {"MARGIN_S": 300, "CLEANUP_TIMEOUT_S": 60},
+    "echomq.worker.stopping": {"_OVERDUE_S": 300},
+    "echomq.worker.supervisor": {"_OVERDUE_S": 60, "_LAST_MESSAGE_S": 60},
     "echomq.runtime.consumer.held_jobs": {"_RELEASE_S": 50},
     "echomq.runtime.maintenance.chores": {"SIGN_OFF_S": 60},
     "echomq.wire.sockets": {"CONNECT_TIMEOUT_S": 60},

@@ -10,7 +10,7 @@ from echomq.app.inspect.changes.actions import WHY_REFUSED, Action, FoundJob, in
 from echomq.app.inspect.changes.dead_flows import revival
 from echomq.app.inspect.changes.send_again import can_send_again
 from echomq.app.inspect.queue_names import Scope
-from echomq.identity.text import counted
+from echomq.helpers.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, together
 from echomq.protocol.views.handle_view import sleeps_or_receives

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from datetime import date, datetime, time
 from typing import Final, NamedTuple
 
-from echomq.app.times import Seconds, instant_ms, span_ms
-from echomq.identity.instants import is_span, parse_instant
-from echomq.identity.times import format_duration, parse_duration, utc_text
+from echomq.app.time_arguments import Seconds, instant_ms, span_ms
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.validation import MAX_MS
+from echomq.times.instants import is_span, parse_instant
+from echomq.times.milliseconds import format_duration, parse_duration, utc_text
 
 _END_OF_DAY: Final = time(23, 59, 59, 999_000)
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Self
 
-from echomq.identity.times import format_duration, utc_text
 from echomq.protocol.fast_values import Record
+from echomq.times.milliseconds import format_duration, utc_text
 
 
 class Reason(Record, frozen=True):

@@ -10,12 +10,12 @@ from echomq.app.inspect.overview import Backlog, HoldReason, QueueOverview, job_
 from echomq.app.inspect.waiting.reasons import Explanation, Reason
 from echomq.app.inspect.waiting.row_words import hours_wait_words, wait_words
 from echomq.app.inspect.workers import WorkerInfo
-from echomq.identity.text import cut
-from echomq.identity.times import format_duration, instant
+from echomq.helpers.text import cut
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.lane_view import LaneView
 from echomq.protocol.views.queue_view import QueueSettings, QueueView, number
+from echomq.times.milliseconds import format_duration, instant
 
 WORKERS_STUCK: Final = "every slot of its workers is held by a thread that has timed out and still runs"
 SERVER_FULL: Final = "the server is full (maxmemory), so it takes no new job and schedules cannot fire"

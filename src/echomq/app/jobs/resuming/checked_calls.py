@@ -9,7 +9,7 @@ from contextvars import ContextVar
 from functools import wraps
 from typing import Any, Final, TypeVar, cast
 
-from echomq.identity import interruptions
+from echomq.helpers import interruptions
 
 F = TypeVar("F", bound=Callable[..., object])
 

@@ -20,9 +20,9 @@ from echomq.app.jobs.resuming.step_types import is_unstarted
 from echomq.app.jobs.resuming.transactions import Transaction, end_transactions
 from echomq.app.jobs.retry_snooze_discard import Discard, Suspended
 from echomq.app.payload.memo_values import Signal, words
+from echomq.helpers.exception_groups import leaves_of, with_causes
+from echomq.helpers.once import Once
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.exception_groups import leaves_of, with_causes
-from echomq.identity.once import Once
 from echomq.protocol.verbs import memo
 from echomq.protocol.verbs.run_notes import FailedStep
 from echomq.runtime.error_text import traceback_of

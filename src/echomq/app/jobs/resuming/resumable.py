@@ -13,8 +13,8 @@ from echomq.app.jobs.resuming.checked_calls import checked
 from echomq.app.jobs.resuming.cursor import Cursor, MemoCursor
 from echomq.app.jobs.resuming.step_types import close_unused, returned_by
 from echomq.app.payload.memo_values import Signal, checked_signal, words
-from echomq.app.times import Seconds, SpanDict, instant_ms, wait_ms
-from echomq.identity import interruptions
+from echomq.app.time_arguments import Seconds, SpanDict, instant_ms, wait_ms
+from echomq.helpers import interruptions
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.validation import MAX_SPAN_MS
 

@@ -1,1 +1,0 @@
-"""Test support: `mq.testing()`, `mq.eager()` and the helpers available inside them."""

@@ -1,0 +1,1 @@
+"""Small helpers that every layer shares. They import no other layer."""

@@ -1,0 +1,1 @@
+"""Milliseconds as datetimes and text, and times as people write them."""

@@ -1,0 +1,1 @@
+"""Runs an app's jobs: the worker, its supervisor and its job processes."""

@@ -1,0 +1,1 @@
+"""Keeps a worker's log working, whatever the app's logging setup does."""

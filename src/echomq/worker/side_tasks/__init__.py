@@ -1,0 +1,1 @@
+"""What a worker checks and does besides its jobs, at its start or periodically."""

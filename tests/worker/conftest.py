@@ -1,0 +1,3 @@
+"""The fixtures that the tests of apps, workers and test helpers share."""
+
+from support.app_fixtures import dead_rows, may_time_out, mq, with_and_without_preload, working  # noqa: F401
