@@ -96,6 +96,7 @@ class FixedReplicasPipeline(ReplicatedPipeline[S]):
 
     def _is_out_of_patience(self) -> bool:
         # `replica_patience` counts from when the replicas first fell behind, not from when each call was sent.
+        # In a failover, the wait for a connection to the new primary comes on top, so a send can take twice as long.
         outage = self._state.outage = self._state.outage or Outage()
         outage.record_failure(self._unconfirmed_since)
         return outage.lasted_s() >= self._options.replica_wait_s
