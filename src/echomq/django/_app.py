@@ -62,7 +62,10 @@ def sender_of_signals() -> type:
 
 
 def follow_eager_setting() -> None:
-    """Turn eager mode on or off to match the current settings."""
+    """Turn eager mode on or off to match the current settings.
+
+    In eager mode, plain jobs see a test's uncommitted rows. Async jobs don't, because they have another connection.
+    """
     entry = getattr(settings, "TASKS", {}).get(ALIAS, {})
     if entry.get("BACKEND") != ENTRY.get("BACKEND"):
         return

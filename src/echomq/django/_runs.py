@@ -107,7 +107,10 @@ class _Run:
 
 
 def job_function(task: base.Task[..., Any], lane_by: str | None) -> Callable[..., Any]:
-    """Return a job function that runs the task, with the task's name and parameters but no annotations."""
+    """Return a job function that runs the task, with the task's name and parameters but no annotations.
+
+    Without annotations, a task receives plain JSON. As a callback, it gets its `Success` or `Failure` as a dict.
+    """
     function = (_async_function if inspect.iscoroutinefunction(collecting(task.func)) else _plain_function)(task)
     for name in ("__module__", "__name__", "__qualname__", "__doc__"):
         setattr(function, name, getattr(task.func, name))

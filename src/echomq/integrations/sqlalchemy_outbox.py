@@ -154,7 +154,8 @@ class Outbox:
     def once(self, session: Session | scoped_session[Any], key: str) -> bool:
         """Record `key` in the session's transaction. Return False if a committed transaction has recorded it already.
 
-        If another open transaction has recorded the same key, this waits for that transaction to end. Raises
+        If another open transaction has recorded the same key, this waits for that transaction to end. Above
+        PostgreSQL's default isolation level, it may fail instead, and returns False in a retry. Raises
         `InvalidInputError` unless `key` is printable text of up to 200 characters, and if the key and the work would be
         committed separately.
         """

@@ -335,8 +335,8 @@ def remove_job(queue: str, job_id: str, *, dedup: str = "") -> Call[bool]:
 def reprocess_job(queue: str, job_id: str) -> Call[bool]:
     """Requeue a dead job, resetting its failure and stall counts. Return False if it has no row.
 
-    Raises `StateError` if it is not dead, is a parent that would wait for a deleted child, or is a run that would
-    overlap another although its schedule forbids that.
+    This retries only one job, not its flow. Raises `StateError` if it is not dead, is a parent that would wait for a
+    deleted child, or is a run that would overlap another although its schedule forbids that.
     """
     k = keys(queue)
     names = (k.job(check_job(job_id)), k.dead, k.pending)
