@@ -85,6 +85,8 @@ class LoopThread:
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run `work` and return its result. It is cancelled if the calling thread is interrupted.
 
+        Very rarely, such an interruption leaves a lock of `threading` held, and later waits hang.
+
         Raises `DisconnectedError` if the loop can't start or is closed meanwhile, and `EchoMQError` if called on the
         loop itself, which would deadlock.
         """

@@ -237,7 +237,7 @@ class QueueWaiter:
             transient = isinstance(error, ServerError) and error.passes
             if transient or isinstance(error, DisconnectedError | OverloadedError):
                 self._retry_poll(ids, error)
-            else:
+            else:  # waiting does not mend it, as with a certificate that is no longer trusted
                 self._fail(ids, error)
             return
         self._failures = 0

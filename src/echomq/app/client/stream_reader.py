@@ -187,7 +187,11 @@ class StreamReader:
             yield from self._no_worker.check()
 
     def _unseen_in(self, stored: bytes) -> list[Item]:
-        """Decode a stored list of items, and return those that the listener has not seen yet."""
+        """Decode a stored list of items, and return those that the listener has not seen yet.
+
+        A difference can show only at a position whose checksum is known. So a browser that reconnects during a retry
+        restarts only when the new run reaches its position, and a run with fewer items is noticed only at its end.
+        """
         returns, unseen = self._job.mq.return_value_of(self._job.name), list[Item]()
         for value, plain in zip(cast("list[object]", returns.value(stored)), returns.plain(stored), strict=True):
             json = encode_value(plain)

@@ -25,6 +25,7 @@ from echomq.wire import AsyncConnector
 _log: Final = logging.getLogger("echomq.worker")
 
 _KEEP_MS: Final = 3_600_000
+"""How long items are kept after the last write: the end of their run, or the last `yield` of a killed process."""
 _KEEP_BESIDE_RESULT_MS: Final = 10_000
 _PAUSE_PER_WRITER_S: Final = 0.002
 _LONGEST_PAUSE_S: Final = 0.1

@@ -430,6 +430,6 @@ def field_names(value: object) -> list[str] | None:
     for mark in ("__struct_fields__", "__dataclass_fields__"):
         if hasattr(kind, mark):
             return list(getattr(kind, mark))
-    if hasattr(kind, "__attrs_attrs__"):
+    if hasattr(kind, "__attrs_attrs__"):  # a private field doesn't survive msgspec, so such a class can't be sent
         return [attribute.name for attribute in kind.__attrs_attrs__]
     return list(kind._fields) if isinstance(value, tuple) and hasattr(kind, "_fields") else None

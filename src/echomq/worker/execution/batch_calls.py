@@ -92,7 +92,10 @@ class LocalCalls:
 
 
 def _with_fresh_arguments(run: Run, child_results: ChildResults | None) -> Run:
-    """Return a copy of a run with its arguments as they were sent. An earlier call may have changed them."""
+    """Return a copy of a run with its arguments as they were sent. An earlier call may have changed them.
+
+    They therefore also lack what a `before` hook has changed in `job.args`.
+    """
     job, envelope = run.job, run.as_sent()
     if envelope.codec is not None and (codec := job.mq.codecs.get(envelope.codec)) is not None:
         envelope = decode_body(envelope, codec)

@@ -4,6 +4,9 @@ Each middleware encloses the next: it enters `around`, calls `before`, later `af
 Innermost are the dependencies and the function. If entering or leaving an `around` or a dependency fails, so does the
 job. If an `around` or a dependency swallows the job's error, the job still fails. Once the worker has failed a run
 for its timeout, each `around` and dependency that is still open gets an exception, so that it doesn't commit.
+
+Plain and async hooks can be mixed. A context variable that a hook sets still reaches the job, but can be reset only in
+the thread or task that set it.
 """
 
 from __future__ import annotations
