@@ -1,4 +1,7 @@
-"""The rows of the Jobs page. A search runs in the background, while the page shows the matches found so far."""
+"""The rows of the Jobs page. A search runs in the background, while the page shows the matches found so far.
+
+So during a search, the mask is called in a separate thread, outside any request.
+"""
 
 from __future__ import annotations
 

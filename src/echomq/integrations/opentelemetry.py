@@ -1,4 +1,9 @@
-"""The OpenTelemetry middleware. Names follow the semantic conventions for messaging, version 1.44."""
+"""The OpenTelemetry middleware. Names follow the semantic conventions for messaging, version 1.44.
+
+Schedules, the children of `gather`, callbacks in their job's queue and eager mode make no `send` span. The outbox makes
+one when it sends the job. The span of a plain function that times out ends when the function does. Inside the call of a
+batch function, no job's `process` span is the current span.
+"""
 
 from __future__ import annotations
 

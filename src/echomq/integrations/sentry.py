@@ -1,7 +1,8 @@
 """The Sentry middleware, for versions 2 and 3 of the Sentry SDK. Each dead job is reported once, in one of two ways.
 
 An exception with a traceback is reported from inside the run. Any other cause of death, such as a thread's timeout or a
-stall, is known only to the worker, and is reported from the worker's log record.
+stall, is known only to the worker, and is reported from the worker's log record. Such a message has no link to a trace
+if the job never began, stalled or ran in a job process, because the worker then has no span for it.
 """
 
 from __future__ import annotations

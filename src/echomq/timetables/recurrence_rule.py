@@ -256,6 +256,7 @@ def _rule_of(parts: dict[str, str]) -> RecurrenceRule:
 
 def _filled_from_start(rule: RecurrenceRule) -> RecurrenceRule:
     start, days, unit = datetime_of(rule.start), rule.days, _SHORT_PERIODS.get(rule.frequency, DAY)
+    # BYWEEKNO without BYDAY means all seven days, as in dateutil.
     if not (days.weeks or days.year_days or days.month_days or days.weekdays):
         if rule.frequency == "WEEKLY":
             days = days._replace(weekdays=((start.weekday(), 0),))

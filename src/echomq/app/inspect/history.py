@@ -1,4 +1,8 @@
-"""`JobHistory`: the rates, waiting times and run times of one queue and job name."""
+"""`JobHistory`: the rates, waiting times and run times of one queue and job name.
+
+Workers write their tallies in batches, so a worker that crashes or loses its connection can leave out its last second
+of runs. Jobs that died because they stalled, or because a child failed, are never counted.
+"""
 
 from __future__ import annotations
 

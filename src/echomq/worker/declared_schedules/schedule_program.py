@@ -26,7 +26,11 @@ class Program:
         self._modules = {*sys.modules.copy(), *(module_of(job.function) for job in mq.jobs.values())}
 
     def has_package_of(self, stored: StoredSchedule) -> bool:
-        """Whether the package that declared a schedule is in this program, or was removed from it."""
+        """Whether the package that declared a schedule is in this program, or was removed from it.
+
+        If a deploy removes one package and adds another, the result looks like another program, so the removed
+        package's schedules go on.
+        """
         return stored.owner in self.packages or self.packages <= set(stored.text("packages").split("\n"))
 
     def would_declare(self, stored: StoredSchedule) -> bool:
