@@ -23,6 +23,12 @@ def labels(picture: str) -> list[ET.Element]:
     return ET.parse(DOCS / picture).findall(".//{*}text")
 
 
+def layers() -> list[str]:
+    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
+    (rows,) = [each["layers"] for each in contracts if each.get("containers") == ["echomq"]]
+    return " | ".join(rows).split(" | ")
+
+
 def exists(path: str) -> bool:
     """A path starts in the package or in its Lua folder. A bare name is that of any file in the package."""
     if "/" not in path:
@@ -42,17 +48,21 @@ def test_every_path_in_a_picture_exists() -> None:
     assert sorted(path for path in named if not exists(path)) == []
 
 
+def test_the_table_of_folders_has_every_package_in_the_order_of_the_layers() -> None:
+    listed = re.findall(r"^\| `(\w+)(?:/|\.py)` \|", PAGE.partition("\n## ")[0], re.MULTILINE)
+    assert listed == [*layers(), "_system"]
+    assert {path.parent.name for path in PACKAGE.glob("*/__init__.py")} <= set(listed)
+
+
 def test_architecture_page_mentions_every_lua_script_folder() -> None:
     families = {path.parent.name for path in lua_files.SCRIPTS.values()}
     assert families - set(re.findall(r"`(\w+)/", PAGE)) == set()
 
 
 def test_layer_diagram_matches_the_import_linter_contract() -> None:
-    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
-    (layers,) = [each["layers"] for each in contracts if each.get("containers") == ["echomq"]]
     drawn = [label for label in labels("pictures/architecture-layers.svg") if label.get("class") == "layer"]
     drawn.sort(key=lambda label: (int(label.attrib["y"]), int(label.attrib["x"])))
-    assert [label.text for label in drawn] == " | ".join(layers).split(" | ")
+    assert [label.text for label in drawn] == layers()
 
 
 @pytest.mark.parametrize("picture", PICTURES)
