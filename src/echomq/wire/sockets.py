@@ -54,6 +54,9 @@ def reset_on_close(sock: Tunable) -> None:
 
     After an ordinary close, the kernel keeps retransmitting that data. A call that was given up could then reach the
     server after newer calls on another connection, and undo them.
+
+    This comes too late if the socket is already closed. uvloop closes it first when the other end abruptly half closes
+    a TLS connection, so the calls on such a connection can still run late.
     """
     with suppress(OSError, ValueError):  # the socket is already closed, for which uvloop raises `ValueError`
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
@@ -78,7 +81,10 @@ def record_accepted(target: Target, name: str) -> None:
 
 
 def open_socket(target: Target, tls: ssl.SSLContext | None, timeout_s: float) -> socket.socket:
-    """Return a connected socket with the given timeout. `tls` overrides the target's options. Raises `OSError`."""
+    """Return a connected socket with the given timeout. `tls` overrides the target's options. Raises `OSError`.
+
+    The timeout doesn't cover the DNS lookup, which takes as long as the system's resolver does.
+    """
     if target.path is not None:
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:

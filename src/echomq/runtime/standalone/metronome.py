@@ -75,6 +75,8 @@ class Metronome(Loop):
     Start the metronome before its consumers and stop it after them. Consumers may start and stop in between. `watch`
     receives the events for stalled jobs and for the runs of schedules. With `events` these are also published on the
     queue's channel (protocol §10).
+
+    Like a `Pump`, it applies the queue's limits on dead jobs without waiting for their `on_dead` callbacks.
     """
 
     def __init__(

@@ -40,6 +40,9 @@ class Pump(Loop):
 
     `watch` receives the events for the runs of schedules that the pump enqueues, and for the parents that die because
     of its deliveries. With `events` these are also published (protocol §10).
+
+    A pump makes no job pending while it deletes a pile of dead jobs. It applies the queue's limits on dead jobs without
+    waiting for their `on_dead` callbacks to be enqueued.
     """
 
     def __init__(

@@ -122,7 +122,10 @@ class ForkedProcess:
 
 
 def kill_group(pid: int) -> None:
-    """Kill a child of the template and its process group."""
+    """Kill a child of the template and its process group.
+
+    Like any kill of a job process, this also ends its resource tracker, so its shared memory stays in `/dev/shm`.
+    """
     for kill in (os.killpg, os.kill):  # the child may be in another group
         with suppress(ProcessLookupError, PermissionError):
             kill(pid, signal.SIGKILL)
