@@ -94,7 +94,7 @@ def _in_guide(text: str) -> Iterator[str]:
     for module, names in re.findall(r"from (echomq[\w.]*) import (\([^)]*\)|[\w, ]+)", text):
         paths += [f"{module}.{name.split()[0]}" for name in names.strip("()").split(",") if name.strip()]
     paths += [f"echomq.EchoMQ.{name}" for name in re.findall(r"(?<![\w.:])mq\.([a-z]\w*)", text)]
-    yield from (path for path in paths if not re.match(r"echomq\.(app|cli|protocol|__)", path))
+    yield from (path for path in paths if not re.match(r"echomq\.(app|cli|protocol|worker\b|__)", path))
     for command, rest in re.findall(r"(?<![\w./-])(echomq [a-z]+)\b([^`|#\n]*)", text):
         yield command
         yield from (f"{command} {flag}" for flag in re.findall(r" (--?[\w-]+)", rest))
