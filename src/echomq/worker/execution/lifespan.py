@@ -3,10 +3,10 @@
 They start in the order they were registered, dependencies last, and stop in reverse. If one fails, the later ones never
 start and the earlier ones are stopped. A shutdown hook counts as started once everything before it has started. All of
 this happens in one task on the worker's loop. A dependency that was not required at the start is built in that task
-too, when a job first needs it.
+too, when a job first needs it, so a slow plain factory then holds up the other jobs.
 
 If a task group in a hook or dependency fails, it cancels that task, which closes everything. The lifespan is then
-*lost*, and its process must start no further job.
+*lost*, and its process must start no further job. A client that breaks without cancelling the task goes unnoticed.
 """
 
 from __future__ import annotations

@@ -29,6 +29,10 @@ _MAX_ATTEMPTS: Final = 1_000
 The time limit alone is not enough, because a worker that restarts forgets when it first saw the job.
 """
 _MAX_REMEMBERED: Final = 10_000
+"""How many unknown jobs a worker remembers. Beyond that, it forgets the one that it has not seen for longest.
+
+A forgotten job's time starts again, so it can outlast `unknown_patience`. `_MAX_ATTEMPTS` still applies to it.
+"""
 
 IMPORTERS: Final[list[Callable[[str], None]]] = []
 """Functions, registered by frameworks, that try to import a job's module by job name before it counts as unknown."""
