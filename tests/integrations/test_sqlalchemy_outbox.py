@@ -21,7 +21,7 @@ from echomq.errors import WireError
 from echomq.integrations.outbox_relay import BATCH_SIZE
 from echomq.outbox import Outbox, metadata
 from echomq.wire import in_sync, in_sync_pipeline, replication
-from echomq.worker.side_tasks import periodic_tasks
+from echomq.worker.lifecycle import periodic_tasks
 from support.apps import ahead, burst
 from support.deployments.cluster import ClusterServers
 from support.postgres import Database, Postgres

@@ -11,12 +11,12 @@ from typing import Any, Final, TypeVar
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
 from echomq.app.inspect.arguments import ValueWriter, functions_of
-from echomq.app.inspect.changes import actions
 from echomq.app.inspect.failures import FailureInfo, failures
 from echomq.app.inspect.flow_picture import FlowPart, flow_picture
 from echomq.app.inspect.history import JobHistory, Period, history, ring_of
 from echomq.app.inspect.jobs import JobInfo, described, running
 from echomq.app.inspect.lanes import LaneInfo, ids_of_lane, lanes
+from echomq.app.inspect.operator_actions import actions
 from echomq.app.inspect.queue_names import all_queues
 from echomq.app.inspect.queues import QueueInfo, queue_infos
 from echomq.app.inspect.searching.completed import NONE_KEPT_HINT, any_kept

@@ -14,7 +14,7 @@ from echomq.app.inspect.overview import envelope_of
 from echomq.app.inspect.timeline import RECORDED, SpanInfo
 from echomq.app.inspect.timeline_axis import Axis
 from echomq.app.inspect.values import as_json as inspected_json
-from echomq.app.inspect.waiting.row_words import position_words
+from echomq.app.inspect.why_waiting.row_words import position_words
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.return_values import without_unset
 from echomq.cli import chosen_app, output

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from echomq.app.inspect import values
 from echomq.app.inspect.jobs import JobInfo, described
-from echomq.app.inspect.waiting.row_words import short_why, state_word
+from echomq.app.inspect.why_waiting.row_words import short_why, state_word
 from echomq.app.payload.return_values import unset_bytes
 from echomq.cli import output
 from echomq.helpers.text import first_line

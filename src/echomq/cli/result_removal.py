@@ -6,7 +6,7 @@ import sys
 from collections.abc import Sequence
 from typing import Final
 
-from echomq.app.inspect.changes.actions import check_not_blank
+from echomq.app.inspect.operator_actions.actions import check_not_blank
 from echomq.app.inspect.searching.search import SCAN, Progress, Query, Search
 from echomq.cli import output
 from echomq.cli.searching import progress

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from echomq.app.inspect.changes import actions
-from echomq.app.inspect.changes.actions import Action, FoundJob, Targets
-from echomq.app.inspect.changes.side_effects import side_effects
 from echomq.app.inspect.error_parts import common_line
+from echomq.app.inspect.operator_actions import actions
+from echomq.app.inspect.operator_actions.actions import Action, FoundJob, Targets
+from echomq.app.inspect.operator_actions.side_effects import side_effects
 from echomq.dashboard import job_selection
 from echomq.dashboard.forms.question import Question, Report
 from echomq.dashboard.job_filter import chosen_times

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from echomq.app.inspect.jobs import JobInfo, described
 from echomq.app.inspect.searching.search import Search
-from echomq.app.inspect.waiting.row_words import short_why, state_word
+from echomq.app.inspect.why_waiting.row_words import short_why, state_word
 from echomq.dashboard.job_filter import JobFilter
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import ROWS

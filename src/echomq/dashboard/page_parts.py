@@ -9,8 +9,8 @@ from hashlib import blake2s
 from typing import Final, TypeVar
 from urllib.parse import urlencode
 
-from echomq.app.inspect.changes.actions import FoundJob
 from echomq.app.inspect.jobs import JobInfo
+from echomq.app.inspect.operator_actions.actions import FoundJob
 from echomq.app.inspect.queues import QueueInfo
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Visit

@@ -13,7 +13,7 @@ from typing import Any, Final
 from echomq.app.app import App
 from echomq.app.client.server_clock import host_clock
 from echomq.app.errors import DrainTimeoutError, EnvelopeError, failure_of
-from echomq.app.inspect.changes.actions import promote
+from echomq.app.inspect.operator_actions.actions import promote
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.encoding import decode

@@ -38,7 +38,12 @@ from echomq.runtime.lease_keeper import LeaseKeeper
 from echomq.runtime.thread_pool import ThreadPool
 from echomq.runtime.wakes.bundle import QueueBundle, bundle_queues
 from echomq.wire.server_warnings import allow_eviction
+from echomq.worker.background_task import in_background
 from echomq.worker.breakdown import Breakdown
+from echomq.worker.checks.missing_data import DataWatch, missing_folder, report_new_folder
+from echomq.worker.checks.queue_scan import scan_for_queues
+from echomq.worker.checks.result_check import warn_if_never_kept
+from echomq.worker.checks.server_wait import ServerWait
 from echomq.worker.child_processes.process_pool import JobProcess, ProcessPool
 from echomq.worker.concurrency.concurrency_option import CONCURRENCY, MAX_CONCURRENCY, plain_auto_max, slot_range
 from echomq.worker.concurrency.cpus import usable_cpus
@@ -66,20 +71,15 @@ from echomq.worker.execution.run_recorder import RunRecorder
 from echomq.worker.execution.side_threads import SideThreads
 from echomq.worker.execution.unknown_jobs import IMPORTERS, PATIENCE_S, UnknownJobs, import_on_demand
 from echomq.worker.inside_job_process.main_loop import run_job_process
+from echomq.worker.job_digests import JobDigests
+from echomq.worker.lifecycle import periodic_tasks
 from echomq.worker.lifecycle.main_guard import line_imported_by_child, missing_guard, unguarded_line
 from echomq.worker.lifecycle.own_process import warn_if_monkey_patched
+from echomq.worker.lifecycle.pool_loading import PoolLoading
 from echomq.worker.lifecycle.process_owner import ProcessOwner
 from echomq.worker.lifecycle.recycling import Restart, check_max_rss, limit_reached
 from echomq.worker.lifecycle.signals import default_signals_in_forks
 from echomq.worker.logs.own_loggers import protect_loggers
-from echomq.worker.side_tasks import periodic_tasks
-from echomq.worker.side_tasks.background_task import in_background
-from echomq.worker.side_tasks.job_digests import JobDigests
-from echomq.worker.side_tasks.missing_data import DataWatch, missing_folder, report_new_folder
-from echomq.worker.side_tasks.pool_loading import PoolLoading
-from echomq.worker.side_tasks.queue_scan import scan_for_queues
-from echomq.worker.side_tasks.result_check import warn_if_never_kept
-from echomq.worker.side_tasks.server_wait import ServerWait
 from echomq.worker.stopping import Stopping
 
 log: Final = logging.getLogger("echomq.worker")

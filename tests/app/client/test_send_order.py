@@ -9,7 +9,7 @@ import pytest
 from echomq import EchoMQ, chain, current_job, group
 from echomq.app.client import sending
 from echomq.app.client.send_order import sections
-from echomq.app.inspect.changes import actions
+from echomq.app.inspect.operator_actions import actions
 from echomq.app.jobs.flow_tree import as_one
 from echomq.errors import EnqueueManyError
 from support.apps import burst, live_worker

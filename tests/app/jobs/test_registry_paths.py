@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from echomq import EchoMQ, Every
-from echomq.app.inspect.waiting.why import unknown_names
+from echomq.app.inspect.why_waiting.why import unknown_names
 from support.apps import burst
 from support.schedule_syncs import sync
 from support.servers import Server

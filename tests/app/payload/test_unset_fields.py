@@ -18,7 +18,7 @@ from pydantic import BaseModel, ConfigDict, Field, RootModel
 from pydantic.alias_generators import to_camel
 
 from echomq import EchoMQ, Signal, Success, chain, current_job, group, previous, results
-from echomq.app.inspect.changes.send_again import send_again
+from echomq.app.inspect.operator_actions.send_again import send_again
 from echomq.app.jobs.resuming.gather_pairing import fingerprint, paired
 from echomq.app.jobs.resuming.step_values import StepValue, split_unset
 from echomq.app.payload import encoding

@@ -17,7 +17,7 @@ from echomq.protocol.verbs import cron
 from echomq.runtime.schedule_firing import schedule_runner, simultaneous_schedules
 from echomq.runtime.schedule_firing.schedule_runner import PER_READ, ScheduleRunner
 from echomq.runtime.schedule_firing.simultaneous_schedules import PER_TURN
-from echomq.runtime.standalone.pump import advance
+from echomq.runtime.separate_loops.pump import advance
 from echomq.wire import AsyncConnector, aconnect
 from support.consumer_scene import ConsumerScene
 from support.schedule_scenes import HOUR

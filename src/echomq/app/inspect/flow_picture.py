@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from echomq.app.inspect.flow_graph import FEW, REACH, FlowGraph, Near
 from echomq.app.inspect.jobs import JobInfo, info_of_row
 from echomq.app.inspect.queue_names import Scope
-from echomq.app.inspect.waiting.row_words import state_word
+from echomq.app.inspect.why_waiting.row_words import state_word
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
 from echomq.protocol.errors import failed_children

@@ -15,8 +15,8 @@ from echomq.app.inspect.queue_names import EVERY_QUEUE, Scope
 from echomq.app.inspect.searching.search import Query, Search
 from echomq.app.inspect.server_memory import is_full
 from echomq.app.inspect.timeline import SpanInfo, timeline
-from echomq.app.inspect.waiting.reasons import Explained, Explanation
-from echomq.app.inspect.waiting.why import why_job
+from echomq.app.inspect.why_waiting.reasons import Explained, Explanation
+from echomq.app.inspect.why_waiting.why import why_job
 from echomq.app.inspect.workers import WorkerInfo, workers_of
 from echomq.app.payload.encoding import Envelope, decode_body, local_slot
 from echomq.app.payload.placeholders import placeholders_of

@@ -1,7 +1,7 @@
 """Finds the primaries that have no replica in sync, although their Sentinels or their cluster know of one.
 
 A failover to such a replica loses jobs, while sends succeed until then. Whatever can't be read counts as sound.
-For a worker's repeated check, see `worker/side_tasks/replica_watch.py`.
+For a worker's repeated check, see `worker/checks/replica_watch.py`.
 """
 
 from __future__ import annotations

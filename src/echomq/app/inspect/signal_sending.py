@@ -14,7 +14,7 @@ import msgspec
 import msgspec.inspect
 
 from echomq.app.inspect.overview import envelope_of
-from echomq.app.inspect.waiting.row_words import wait_words
+from echomq.app.inspect.why_waiting.row_words import wait_words
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.exact_decimals import with_all_digits
 from echomq.app.payload.memo_values import SignalValue, defined_signal

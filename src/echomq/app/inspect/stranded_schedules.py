@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from echomq.app.inspect.overview import QueueOverview
-from echomq.app.inspect.waiting.why import unknown_names
+from echomq.app.inspect.why_waiting.why import unknown_names
 from echomq.app.inspect.workers import WorkerInfo, unknown_scheduled, workers_of
 from echomq.app.payload.encoding import name_in
 from echomq.protocol.call import Plan

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from echomq.app.client.lane_options import in_lane
 from echomq.app.client.send_options import Place, SendOptions, copied
 from echomq.app.errors import EnvelopeError
-from echomq.app.inspect.changes.send_again import lane_rule_of
 from echomq.app.inspect.jobs import info_of_details
+from echomq.app.inspect.operator_actions.send_again import lane_rule_of
 from echomq.app.inspect.overview import envelope_of
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope, write_envelope

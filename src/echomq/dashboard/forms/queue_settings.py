@@ -6,7 +6,7 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
-from echomq.app.inspect.changes.settings import dead_to_delete
+from echomq.app.inspect.operator_actions.settings import dead_to_delete
 from echomq.app.inspect.queues import QueueInfo, queue_info
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.forms.fields import Field, duration_ms, whole_number

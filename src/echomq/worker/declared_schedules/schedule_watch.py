@@ -22,8 +22,8 @@ from echomq.protocol.stored_schedules import may_have_declared, read
 from echomq.runtime.heartbeat import HEARTBEAT_S
 from echomq.wire import AsyncConnector
 from echomq.wire.calls import run_plan
+from echomq.worker.background_task import in_background
 from echomq.worker.declared_schedules.schedule_sync import Finding, ScheduleSync
-from echomq.worker.side_tasks.background_task import in_background
 
 T = TypeVar("T")
 log: Final = logging.getLogger("echomq.worker")

@@ -25,7 +25,7 @@ import msgspec
 
 from echomq.app.client.server_clock import QueueClock, host_clock
 from echomq.app.errors import split_traceback
-from echomq.app.inspect.waiting.row_words import hours_wait_words
+from echomq.app.inspect.why_waiting.row_words import hours_wait_words
 from echomq.app.jobs.job_context import due_ms
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope

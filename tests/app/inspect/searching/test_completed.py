@@ -11,7 +11,7 @@ import pytest
 
 from echomq import EchoMQ, admin, audit, flow, jobs, results
 from echomq.app.client.send_options import OPTIONS, Place, Use
-from echomq.app.inspect.changes.send_again import COPIED
+from echomq.app.inspect.operator_actions.send_again import COPIED
 from echomq.errors import StateError
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs.run_notes import RunNote, record_run_info

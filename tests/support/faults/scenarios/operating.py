@@ -4,7 +4,7 @@ import time
 
 import echomq
 from echomq import Discard, Signal, chain, current_job
-from echomq.app.inspect.changes import actions
+from echomq.app.inspect.operator_actions import actions
 from echomq.app.inspect.searching.search import Query
 from echomq.cli.queue_copy import QueueCopy
 from echomq.protocol.keys import keys

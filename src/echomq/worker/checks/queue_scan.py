@@ -10,8 +10,8 @@ from typing import Final
 from echomq.identity.errors import EchoMQError
 from echomq.protocol import queue_index
 from echomq.runtime.connection_factory import ConnectionFactory
-from echomq.worker.side_tasks.missing_data import DataWatch
-from echomq.worker.side_tasks.replica_watch import ReplicaWatch
+from echomq.worker.checks.missing_data import DataWatch
+from echomq.worker.checks.replica_watch import ReplicaWatch
 
 log: Final = logging.getLogger("echomq.worker")
 

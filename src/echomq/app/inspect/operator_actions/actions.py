@@ -11,9 +11,9 @@ from itertools import compress, islice
 from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
 from echomq.app.errors import split_traceback
-from echomq.app.inspect.changes.dead_flows import revival
-from echomq.app.inspect.changes.send_again import send_again
 from echomq.app.inspect.error_parts import line_of, says
+from echomq.app.inspect.operator_actions.dead_flows import revival
+from echomq.app.inspect.operator_actions.send_again import send_again
 from echomq.app.inspect.queue_names import Scope
 from echomq.app.inspect.searching.search import PLACES, SCAN, Progress, Query, Search
 from echomq.helpers.text import counted

@@ -27,7 +27,7 @@ from echomq.runtime.maintenance.lapse_sweep import LapseSweep
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths
 from echomq.runtime.periodic_loop import BEAT_MS, Loop
 from echomq.runtime.schedule_firing.schedule_runner import ScheduleRunner
-from echomq.runtime.standalone.pump import advance
+from echomq.runtime.separate_loops.pump import advance
 from echomq.runtime.wakes.listener import WAKES_AT_STOP, WakeListener, pass_wake_on
 from echomq.runtime.wakes.wake_source import NEVER_S, Sleeper, WakeSource
 from echomq.wire import AsyncConnector

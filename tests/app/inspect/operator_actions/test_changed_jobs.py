@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from echomq import EchoMQ, Snooze, State, current_job, jobs
-from echomq.app.inspect.changes import actions
+from echomq.app.inspect.operator_actions import actions
 from echomq.protocol.keys import keys
 from support.apps import burst
 from support.outage_scenes import Orders

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from echomq import EchoMQ, State, current_job
-from echomq.app.inspect.changes import actions
+from echomq.app.inspect.operator_actions import actions
 from echomq.errors import StateError
 from support.apps import burst
 from support.dead_runs import ADVICE, DeadRuns

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from echomq import EchoMQ, State, Worker, chain, current_job, flow, group, may_fail
-from echomq.app.inspect.changes.dead_flows import revival
+from echomq.app.inspect.operator_actions.dead_flows import revival
 from echomq.protocol.errors import StateError
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import admin

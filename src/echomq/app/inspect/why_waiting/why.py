@@ -7,8 +7,8 @@ from typing import Final
 
 from echomq.app.default_names import may_mean
 from echomq.app.inspect.overview import Backlog, HoldReason, QueueOverview, job_name, lane_hold, queue_holds
-from echomq.app.inspect.waiting.reasons import Explanation, Reason
-from echomq.app.inspect.waiting.row_words import hours_wait_words, wait_words
+from echomq.app.inspect.why_waiting.reasons import Explanation, Reason
+from echomq.app.inspect.why_waiting.row_words import hours_wait_words, wait_words
 from echomq.app.inspect.workers import WorkerInfo
 from echomq.helpers.text import cut
 from echomq.protocol.replies import State

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Protocol
 
-from echomq.app.inspect.waiting.reasons import Explanation, Reason
+from echomq.app.inspect.why_waiting.reasons import Explanation, Reason
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_view import JobView
 

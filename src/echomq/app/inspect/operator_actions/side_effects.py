@@ -6,9 +6,9 @@ from collections.abc import Collection, Sequence
 from itertools import compress
 from typing import NamedTuple
 
-from echomq.app.inspect.changes.actions import WHY_REFUSED, Action, FoundJob, in_batches, overlap_note
-from echomq.app.inspect.changes.dead_flows import revival
-from echomq.app.inspect.changes.send_again import can_send_again
+from echomq.app.inspect.operator_actions.actions import WHY_REFUSED, Action, FoundJob, in_batches, overlap_note
+from echomq.app.inspect.operator_actions.dead_flows import revival
+from echomq.app.inspect.operator_actions.send_again import can_send_again
 from echomq.app.inspect.queue_names import Scope
 from echomq.helpers.text import counted
 from echomq.protocol.call import Plan

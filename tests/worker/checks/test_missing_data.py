@@ -11,7 +11,7 @@ from echomq import EchoMQ, Worker
 from echomq.protocol.keys import DATA_ID
 from echomq.protocol.verbs import copying
 from echomq.wire.embedded.folder import locate
-from echomq.worker.side_tasks.missing_data import DataWatch
+from echomq.worker.checks.missing_data import DataWatch
 from support.apps import burst
 from support.consumer_scene import until
 from support.servers import wait_until
@@ -32,7 +32,7 @@ def checks(monkeypatch):
         await check(watch, conn)
         counts[watch] = counts.get(watch, 0) + 1
 
-    monkeypatch.setattr("echomq.worker.side_tasks.queue_scan.INTERVAL_MS", 10)
+    monkeypatch.setattr("echomq.worker.checks.queue_scan.INTERVAL_MS", 10)
     monkeypatch.setattr(DataWatch, "check", counting)
     return counts
 

@@ -8,8 +8,8 @@ import pytest
 
 from echomq import EchoMQ, Worker
 from echomq.wire import aconnect
-from echomq.worker.side_tasks.missing_data import DataWatch
-from echomq.worker.side_tasks.replica_watch import ReplicaWatch
+from echomq.worker.checks.missing_data import DataWatch
+from echomq.worker.checks.replica_watch import ReplicaWatch
 from support.consumer_scene import until
 
 pytestmark = pytest.mark.slow
@@ -65,7 +65,7 @@ async def test_worker_checks_at_every_sixth_step_of_its_scan_and_warns(start_sen
             await check(self, conn)
 
         monkeypatch.setattr(watch, "check", noting)
-    monkeypatch.setattr("echomq.worker.side_tasks.queue_scan.INTERVAL_MS", 1)
+    monkeypatch.setattr("echomq.worker.checks.queue_scan.INTERVAL_MS", 1)
     await set_password(servers, "wrong")
     async with EchoMQ(servers.url) as mq:
         mq.job(name="ping")(lambda: None)

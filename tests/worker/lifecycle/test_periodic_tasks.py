@@ -8,7 +8,7 @@ import threading
 import pytest
 
 from echomq import EchoMQ
-from echomq.worker.side_tasks import periodic_tasks
+from echomq.worker.lifecycle import periodic_tasks
 from support.apps import burst
 from support.consumer_scene import until
 

@@ -32,7 +32,7 @@ async def test_beat_promotes_all_due_jobs(scene: ConsumerScene) -> None:
 async def test_schedule_fires_before_a_backlog_of_due_jobs_has_been_promoted(
     scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("echomq.runtime.standalone.pump._PROMOTING_S", 0)
+    monkeypatch.setattr("echomq.runtime.separate_loops.pump._PROMOTING_S", 0)
     for n in range(5):
         scene.schedule(n, token=False)
     scene.recur("tick", 60 * MINUTE, scene.raw.now_ms())
