@@ -265,7 +265,7 @@ def reads():
 def test_interruption_between_two_items_is_raised_inside_the_generator(start, mq, said, cause):
     more = f"""
 from echomq.app.jobs.run_output import _RunOutput
-from echomq.identity import interruptions
+from echomq.helpers import interruptions
 
 def keep_once_interrupted(self, item, keep=_RunOutput._keep):
     if item == "first":
@@ -348,7 +348,7 @@ def resumes():
 def test_timeout_in_a_call_of_echomq_is_raised_once_that_call_has_finished(start, mq, said, queue, kind):
     more = """
 from echomq.wire.connectors.blocking_connection import BlockingConnection
-from echomq.identity import interruptions
+from echomq.helpers import interruptions
 
 def timing_out(method):
     def call(*arguments, **keywords):

@@ -11,7 +11,7 @@ from django.conf import settings
 settings.configure(DATABASES={"default": DATABASE})
 django.setup()
 from django.db import connection, transaction
-from echomq.worker import interrupter
+from echomq.worker.inside_job_process import interrupter
 interrupter._QUERY_CANCEL_S = 60
 
 def sql(statement, *values):
