@@ -320,7 +320,7 @@ def test_django_shop_example_passes_its_tests_and_stops_on_ctrl_c(run: Run, url:
     assert "OK" in run("python", "manage.py", "test", "shop", folder=folder, ECHOMQ_TEST_URL=url).wait()
     shop = run("python", "run.py", "0", folder=folder, console=True, PYTHONUNBUFFERED="1")
     shop.says("serving")
-    shop.says("Starting development server")
+    shop.says("Starting WSGI development server")
     shop.press_ctrl_c()
     assert "received a stop request" in shop.wait()
 
