@@ -237,3 +237,13 @@ def test_assert_enqueued_compares_send_options(mq: EchoMQ, send: Any, given: Cal
     job = given(send, 60).enqueue("ada")
     assert mq.assert_enqueued(given(send, 60).s("ada"), within=20, times=1).id == job.id
     mq.assert_not_enqueued(given(send, 120), "ada")
+
+
+@pytest.mark.parametrize(("method", "job"), [("assert_enqueued", "send"), ("assert_not_enqueued", "other")])
+async def test_blocking_assertion_on_a_loop_names_its_async_version(
+    mq: EchoMQ, send: Any, method: str, job: str
+) -> None:
+    mq.job(name="other")(lambda: None)
+    await send.aenqueue("ada@example.org")
+    with pytest.warns(BlockingCallWarning, match=f"await a{method}"):
+        getattr(mq, method)(job)
