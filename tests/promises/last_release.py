@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-VERSION, COMMIT = "0.12.0", "848ee0b9"
+VERSION, COMMIT = "0.13.0", "d087dbbc"
 ROOT = Path(__file__).parents[2]
 
 

@@ -1,3 +1,3 @@
 """The package version, kept in the lowest layer so that any module can import it."""
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"
