@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Protocol
+
 import msgspec
 
 from echomq.app.client.send_options import SendOptions
@@ -35,3 +37,7 @@ def new_send(
     """Build a `Send`. `default_ttl_ms` is the job function's `result_ttl`, which `options` may override."""
     ttl_ms = options.result_ttl_ms
     return Send(name, queue, options, default_ttl_ms if ttl_ms is None else ttl_ms, children)
+
+
+class Transactions(Protocol):
+    """Makes an app's sends wait for the commit of a framework's open transactions, as `django/_commits.py` does."""
