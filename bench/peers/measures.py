@@ -20,7 +20,7 @@ from worker import Worker, faults
 
 sys.path.append(str(ROOT / "tests"))
 
-from support.postgres import USER, Postgres
+from support.postgres import USER, Database, Postgres
 
 WARM = 99_999_999
 """The number of the job that shows that a worker is up."""
@@ -171,8 +171,44 @@ def idle(contestant: Contestant, seconds: int) -> Figures:
 def in_django(contestant: Contestant, count: int, task: str = "measure") -> Figures:
     """A drain of the tasks of a Django project, which has a PostgreSQL of its own."""
     with Postgres() as postgres:
-        variant = json.dumps([task, postgres.create_database().django])
+        variant = json.dumps([task, postgres.create_database().django, {}])
         return drain(replace(contestant, variant=variant), count, 0)
+
+
+def with_django_job(contestant: Contestant, database: Database, view: str, outbox: bool = False) -> Contestant:
+    """`view` is a function of `adapters/in_django/ours_jobs.py`."""
+    options = {"imports": ["adapters.in_django.jobs"], "outbox": outbox}
+    return replace(contestant, adapter="in_django.ours_jobs", variant=json.dumps([view, database.django, options]))
+
+
+def django_sends(contestant: Contestant, count: int) -> Figures:
+    """Single sends of `echomq.django.mq`, outside any atomic block."""
+    with Postgres() as postgres:
+        return sends(with_django_job(contestant, postgres.create_database(), "singly"), count, "in_view")
+
+
+def django_jobs(contestant: Contestant, count: int) -> Figures:
+    """A drain of the async jobs of `echomq.django.mq`, which make no query."""
+    with Postgres() as postgres:
+        return drain(with_django_job(contestant, postgres.create_database(), "in_bulk"), count, 0)
+
+
+def django_bulk(contestant: Contestant, count: int, outbox: bool = False) -> Figures:
+    """`enqueue_many` in atomic blocks with their commits, and how many times as long it takes as outside a block.
+
+    `cost_ratio` is that of the sender's processor times. `time_ratio` is by the clock, so it includes both servers.
+    """
+    with Postgres() as postgres:
+        database = postgres.create_database()
+        outside = sends(with_django_job(contestant, database, "in_bulk", outbox), count, "in_view")
+        inside = sends(with_django_job(contestant, database, "in_blocks", outbox), count, "in_view")
+        if outbox and database.sql("select 1 from echomq_outbox limit 1"):
+            raise RuntimeError(f"{contestant.key} left rows in the outbox, so the time lacks their sends")
+    return inside | {
+        "outside_us": outside["sender_us"],
+        "cost_ratio": inside["sender_us"] / outside["sender_us"],
+        "time_ratio": outside["rate"] / inside["rate"],
+    }
 
 
 def realistic(contestant: Contestant, count: int) -> Figures:

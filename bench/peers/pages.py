@@ -247,6 +247,6 @@ def counts(rounds: Rounds) -> str:
     """How many rounds the rows had."""
     first, few, rest = (len(next(iter(rounds[row].values()))) for row in ("far", "memory", "drain"))
     return (
-        f"{first} for the rows of the README and of the chart, the empty everyday jobs and the Django tasks, {few} for"
+        f"{first} for the rows of the README and of the chart, the empty everyday jobs and Django, {few} for"
         f" bytes and idleness, {rest} for the rest"
     )

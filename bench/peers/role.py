@@ -85,8 +85,22 @@ async def bulk(library: ModuleType, arguments: Sequence[str]) -> Answer:
     return watch.answer()
 
 
+async def in_view(library: ModuleType, arguments: Sequence[str]) -> Answer:
+    """By the adapter's `view`. It runs in a thread, because Django refuses an atomic block on an event loop."""
+
+    def timed() -> Answer:
+        library.view(arguments[:1])
+        watch = Watch()
+        library.view(arguments[1:])
+        return watch.answer()
+
+    return await asyncio.to_thread(timed)
+
+
 async def fill(library: ModuleType, arguments: Sequence[str]) -> Answer:
     """The fastest way that the library has."""
+    if hasattr(library, "view"):
+        return await in_view(library, arguments)
     if hasattr(library, "enqueue_many"):
         return await bulk(library, arguments)
     if inspect.iscoroutinefunction(library.enqueue):
@@ -127,7 +141,7 @@ async def paced(library: ModuleType, arguments: Sequence[str], due: float, step:
 
 
 WAYS: dict[str, Callable[..., Coroutine[None, None, Answer]]] = {
-    way.__name__: way for way in (one_by_one, callers, bulk, fill, due, spread, delayed, paced)
+    way.__name__: way for way in (one_by_one, callers, bulk, in_view, fill, due, spread, delayed, paced)
 }
 
 

@@ -261,6 +261,36 @@ QUEUES = {
 }
 """These rows have a table of their own, which begins with the rows `plain` and `plain-native`."""
 
+DJANGO_JOBS = {
+    "django-send": Row(
+        measures.django_sends,
+        {"ours_django": 20_000},
+        (Line("Django job, sent outside a block: processor time", "sender_us", " µs", more=False),),
+        MANY,
+    ),
+    "django-job": Row(
+        measures.django_jobs,
+        {"ours_django": 20_000},
+        (
+            Line("loopback: empty async Django job, as shipped", "rate", "/s"),
+            Line("the same: the worker's processor time", "worker_us", " µs", more=False),
+        ),
+        MANY,
+    ),
+} | {
+    name: Row(
+        partial(measures.django_bulk, outbox=outbox),
+        {"ours_django": 50_000},
+        (
+            Line(f"10,000 jobs in a block{title}: processor time a job", "sender_us", " µs", more=False),
+            Line("the same, as a multiple of that outside a block", "cost_ratio", more=False),
+            Line("the same multiple by the clock", "time_ratio", more=False),
+        ),
+        MANY,
+    )
+    for name, outbox, title in (("django-bulk", False, ""), ("django-outbox", True, ", with outbox"))
+}
+
 IN_DJANGO = {
     "django": Row(
         measures.in_django,
@@ -274,7 +304,7 @@ IN_DJANGO = {
         rate("loopback: empty async Django task, as shipped"),
         MANY,
     ),
-}
+} | DJANGO_JOBS
 
 RUNNING_COSTS = {
     name: Row(
@@ -405,5 +435,6 @@ GROUPS = {
     "queues": QUEUE_ROWS,
     "manual": (*MANUAL_ROWS, *QUEUE_ROWS, *DISTANT),
     "killed": tuple(KILLED),
+    "django-jobs": tuple(DJANGO_JOBS),
 }
 """Names for several rows at once."""

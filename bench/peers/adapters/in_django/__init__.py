@@ -11,7 +11,8 @@ import os
 import django
 from handler import ran
 
-TASK, DATABASE = json.loads(os.environ["BENCH_VARIANT"])
+FUNCTION, DATABASE, OPTIONS = json.loads(os.environ["BENCH_VARIANT"])
+"""The name of the task or view, the entry of `DATABASES`, and more options for EchoMQ's backend."""
 
 
 def set_up(app: str = "") -> None:

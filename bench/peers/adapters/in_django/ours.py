@@ -1,4 +1,4 @@
-"""EchoMQ as the backend of `django.tasks`."""
+"""EchoMQ as the backend of `django.tasks`. `ours_jobs.py` sends jobs."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from importlib import import_module
 
 from handler import become
 
-from adapters.in_django import TASK, set_up
+from adapters.in_django import FUNCTION, set_up
 
 set_up("echomq.django")
-enqueue = getattr(import_module("adapters.in_django.tasks"), TASK).enqueue
+enqueue = getattr(import_module("adapters.in_django.tasks"), FUNCTION).enqueue
 
 
 def work(_: int) -> None:

@@ -6,13 +6,13 @@ import os
 
 from handler import URL
 
-from adapters.in_django import DATABASE
+from adapters.in_django import DATABASE, OPTIONS
 
 SECRET_KEY = "bench"
 # Without a lasting connection the database backend would connect anew for each task.
 DATABASES = {"default": {**DATABASE, "CONN_MAX_AGE": 600, "CONN_HEALTH_CHECKS": True}}
 BACKENDS = {
-    "echomq.django": {"BACKEND": "echomq.django.Backend", "OPTIONS": {"url": URL}},
+    "echomq.django": {"BACKEND": "echomq.django.Backend", "OPTIONS": {"url": URL, **OPTIONS}},
     "django_tasks_db": {"BACKEND": "django_tasks_db.DatabaseBackend"},
     "django_vtasks": {"BACKEND": "django_vtasks.backends.valkey.ValkeyTaskBackend", "OPTIONS": {"BROKER_URL": URL}},
 }

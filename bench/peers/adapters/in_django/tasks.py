@@ -1,4 +1,4 @@
-"""The tasks, for all backends of `django.tasks`."""
+"""The tasks, for all backends of `django.tasks`. `jobs.py` has EchoMQ's job."""
 
 from __future__ import annotations
 
