@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from datetime import timedelta
-from typing import TYPE_CHECKING, Final, Literal, cast, overload
+from typing import TYPE_CHECKING, Final, Literal, overload
 
 from echomq.app import migration_hints
 from echomq.app.app import App
@@ -313,10 +313,12 @@ class EchoMQ(App):
         assert_none_found(expected, await self._running_test("mq.aassert_not_enqueued()").aenqueued())
 
     def _running_test(self, what: str) -> Trial:
+        from echomq.testing.mode import Trial
+
         test = self._backend.test
-        if test is None:
+        if not isinstance(test, Trial):  # Django's whole run has no helpers, because earlier tests have left jobs there
             raise NotTestingError(f"{what} works only in tests: use it inside `with mq.testing():`")
-        return cast("Trial", test)
+        return test
 
 
 migration_hints.advise_on(EchoMQ, migration_hints.ON_APPS)

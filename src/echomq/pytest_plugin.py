@@ -35,7 +35,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.fixture(scope="session")
 def echomq_server(pytestconfig: pytest.Config) -> Iterator[Throwaway | str]:
     """The session's server: the URL in `--echomq-url`, `echomq_url` or `ECHOMQ_TEST_URL`, or else a `Throwaway`."""
-    from echomq.testing.throwaway_server import ENV_TEST_URL, Throwaway
+    from echomq.testing.throwaway_server import Throwaway
+    from echomq.wire.server_choice import ENV_TEST_URL
 
     if url := pytestconfig.getoption("echomq_url") or pytestconfig.getini("echomq_url") or os.environ.get(ENV_TEST_URL):
         yield url
@@ -71,8 +72,8 @@ def _configured_app(config: pytest.Config, alternative: str) -> EchoMQ:
 def echomq_session(pytestconfig: pytest.Config, echomq_server: Throwaway | str) -> Iterator[EchoMQ]:
     """The app named by the `echomq_app` setting, kept off its real server for the whole test run.
 
-    This covers what `echomq` does not, such as fixtures with a wider scope and Django's `setUpTestData`. Their jobs go
-    to separate queues, which a test with `echomq` does not see.
+    This covers what `echomq` does not, such as fixtures with a wider scope. Their jobs go to separate queues, which a
+    test with `echomq` does not see. With pytest-django, you don't need this fixture.
     """
     app = _configured_app(pytestconfig, "a session fixture of your own that yields inside `with mq.testing():`")
     # Don't share the session's `Throwaway`, or the queues of each test would get a prefix.

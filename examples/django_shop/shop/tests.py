@@ -9,7 +9,7 @@ from shop.models import Order
 
 class ShopTest(TestCase):
     def setUp(self):
-        self.enterContext(mq.testing())  # or the test would send to the real queue
+        self.enterContext(mq.testing())  # empty queues for each test
 
     def test_an_order_is_paid_and_a_review_is_asked_for_later(self):
         with self.captureOnCommitCallbacks(execute=True):

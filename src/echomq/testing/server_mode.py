@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
-import secrets
 from contextlib import ExitStack
 from contextvars import ContextVar
 from types import TracebackType
@@ -12,7 +10,7 @@ from typing import Final, Self
 
 from echomq.app.app import App
 from echomq.app.app_loader import load_imports
-from echomq.app.client.backend import Backend
+from echomq.app.client.backend import TEST_PREFIX, Backend, new_test_prefix
 from echomq.app.client.connections import Connections
 from echomq.app.client.send_options import KEYED_SENDS
 from echomq.identity.errors import InvalidInputError
@@ -24,15 +22,11 @@ from echomq.testing.drain import Drained, DrainOptions, run_all
 from echomq.testing.drain_loop import DrainLoop
 from echomq.testing.enqueued import Enqueued, waiting
 from echomq.testing.mode import Trial
-from echomq.testing.throwaway_server import ENV_TEST_URL, Throwaway
+from echomq.testing.throwaway_server import Throwaway
+from echomq.wire.server_choice import ENV_TEST_URL
 
-_TEST_PREFIX: Final = re.compile(r"test-[0-9a-f]{12}:")
 _entered: Final = ContextVar["tuple[ServerTrial, ...]"]("echomq tests", default=())
 """The `mq.testing()` blocks entered in this thread or task. They all belong to one test."""
-
-
-def _new_test_prefix() -> str:
-    return f"test-{secrets.token_hex(6)}:"
 
 
 class ServerTrial(Trial):
@@ -80,7 +74,7 @@ class ServerTrial(Trial):
         own = (
             queue
             for queue in existing
-            if (queue.startswith(self._test_prefix) if self._test_prefix else not _TEST_PREFIX.match(queue))
+            if (queue.startswith(self._test_prefix) if self._test_prefix else not TEST_PREFIX.match(queue))
         )
         return tuple(dict.fromkeys([*self.mq.queues, *own]))
 
@@ -141,9 +135,9 @@ class ServerTrial(Trial):
                 connections = self._where.connections(self.mq)
                 stack.callback(self._where.leave, self, fence=connections.fence)
                 stack.callback(connections.close)
-                self._test_prefix = "" if self._where.enter(self) else _new_test_prefix()
+                self._test_prefix = "" if self._where.enter(self) else new_test_prefix()
             else:
-                self._test_prefix = _new_test_prefix()
+                self._test_prefix = new_test_prefix()
                 connections = base.connections.for_tests(self._where)
                 stack.callback(self._delete_queues)
                 stack.callback(connections.close_everywhere)

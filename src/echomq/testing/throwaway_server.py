@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 import os
-import shutil
-import signal
 import tempfile
-import time
-from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Final, Self
+from typing import TYPE_CHECKING, Self
 from urllib.parse import quote
 from weakref import WeakKeyDictionary, finalize
 
@@ -22,15 +18,6 @@ from echomq.wire.connector_options import FENCE
 if TYPE_CHECKING:
     from echomq.app.client.connections import Connections
     from echomq.wire.embedded import EmbeddedSource
-
-ENV_TEST_URL: Final = "ECHOMQ_TEST_URL"
-"""The variable that names the server for `mq.testing()` and the pytest fixtures. Each test gets its own queues there.
-
-By default, tests use a temporary server. They never use `ECHOMQ_URL`.
-"""
-
-_STOP_S: Final = 10.0
-_POLL_S: Final = 0.002
 
 
 class Throwaway:
@@ -122,17 +109,9 @@ class Throwaway:
 
 
 def _stop_and_remove(source: EmbeddedSource, home: Path, pid: int) -> None:
-    from echomq.wire.embedded import status
+    from echomq.wire.embedded.removal import stop_and_remove
 
     if os.getpid() != pid:
         return  # a forked child does not own the server
     source.release()
-    deadline = time.monotonic() + _STOP_S
-    signalled = False
-    while (seen := status(home)).supervised and time.monotonic() < deadline:
-        if not signalled and seen.supervisor_pid is not None:
-            signalled = True
-            with suppress(OSError):
-                os.kill(seen.supervisor_pid, signal.SIGTERM)
-        time.sleep(_POLL_S)  # the supervisor is detached, so it must be polled
-    shutil.rmtree(home, ignore_errors=True)
+    stop_and_remove(home)

@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator, Callable
 from dataclasses import replace
 from datetime import timedelta
 from functools import cached_property
+from pathlib import Path
 
 from echomq.app.client.concurrent_sends import ConcurrentSends
 from echomq.app.client.loop_thread import LoopThread
@@ -141,9 +142,13 @@ class Connections:
         """Runs coroutines for blocking callers."""
         on_fork(self, type(self).after_fork)
 
-    def for_tests(self, url: str) -> Connections:
-        """Return new connections to a test's server, which has neither the app's replicas nor its password."""
-        return Connections(ServerChoice(url), fence=self.fence, wire=self._wire, patience=self._patience)
+    def for_tests(self, where: str | Path) -> Connections:
+        """Return new connections to a test's server, which has neither the app's replicas nor its password.
+
+        `where` is its URL, or a folder in which the first connect starts an embedded server.
+        """
+        server = ServerChoice(where) if isinstance(where, str) else ServerChoice(None, where, False, embedded=True)
+        return Connections(server, fence=self.fence, wire=self._wire, patience=self._patience)
 
     def __repr__(self) -> str:
         return repr(self.server)

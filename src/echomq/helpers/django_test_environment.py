@@ -1,0 +1,70 @@
+"""Notices when Django's test environment is set up or torn down, as `manage.py test` and pytest-django do.
+
+Django sends no signal for that, and `mail.outbox` also exists outside tests. The only record is the attribute
+`saved_data` of the private `_TestState`, so that class is replaced with an object that reports changes. Importing its
+module would cost every process of a project 7 MB, so the replacement waits until someone else imports it.
+
+`app/client/django_tests.py` has what an app does during those tests.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from functools import cache
+from importlib.machinery import ModuleSpec
+from importlib.util import find_spec
+from typing import Any, Final, cast
+
+from echomq.helpers.loaded_modules import loaded
+
+_MODULE: Final = "django.test.utils"
+
+
+@cache
+def watch(on_change: Callable[[bool], None]) -> None:
+    """Call `on_change` with True once the test environment is set up, and with False when it is torn down."""
+
+    class State:
+        def __setattr__(self, name: str, value: object) -> None:
+            super().__setattr__(name, value)
+            on_change(True)
+
+        def __delattr__(self, name: str) -> None:
+            super().__delattr__(name)
+            on_change(False)
+
+    def replace_state(module: Any) -> None:
+        saved_data = getattr(getattr(module, "_TestState", None), "saved_data", None)
+        module._TestState = state = State()  # noqa: SLF001  (Django has no public name for it)
+        if saved_data is not None:
+            state.saved_data = saved_data
+
+    if (module := loaded(_MODULE)) is None:
+        sys.meta_path.insert(0, _AfterImport(replace_state))
+    else:
+        replace_state(module)
+
+
+class _AfterImport:
+    """A finder and loader that lets Python import Django's module as usual, and then passes it to `then`."""
+
+    def __init__(self, then: Callable[[Any], None]) -> None:
+        self._then = then
+        self._loader: Any = None
+
+    def find_spec(self, fullname: str, path: object = None, target: object = None) -> ModuleSpec | None:  # noqa: ARG002
+        if fullname != _MODULE:
+            return None
+        sys.meta_path.remove(self)
+        spec: Any = find_spec(fullname)
+        self._loader, spec.loader = spec.loader, self
+        return cast("ModuleSpec", spec)
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        """Let Python create the module."""
+
+    def exec_module(self, module: Any) -> None:
+        module.__loader__ = module.__spec__.loader = self._loader
+        self._loader.exec_module(module)
+        self._then(module)
