@@ -14,6 +14,8 @@ from django.utils.module_loading import import_string
 
 from echomq.api import EchoMQ
 from echomq.app.did_you_mean import nearest
+from echomq.app.payload.depends import signature_of
+from echomq.wire.url import redacted
 
 BACKEND: Final = "echomq.django.Backend"
 
@@ -36,7 +38,10 @@ class Options:
 
 
 def own_entry() -> tuple[str | None, Mapping[str, Any]]:
-    """Return the alias and entry in `TASKS` that use EchoMQ's backend, or None and an empty mapping if none does."""
+    """Return the alias and entry in `TASKS` that use EchoMQ's backend, or None and an empty mapping if none does.
+
+    The entry is replaced in the settings with an equal one that hides its password.
+    """
     tasks: Mapping[str, Mapping[str, Any]] = getattr(settings, "TASKS", {})
     aliases = [alias for alias, entry in tasks.items() if entry.get("BACKEND") == BACKEND]
     if len(aliases) > 1:
@@ -45,7 +50,32 @@ def own_entry() -> tuple[str | None, Mapping[str, Any]]:
             "backend: keep one alias, and list all queues in its QUEUES"
         )
     aliases = aliases or [alias for alias, entry in tasks.items() if _is_subclass(str(entry.get("BACKEND")))]
-    return (aliases[0], tasks[aliases[0]]) if aliases else (None, {})
+    if not aliases:
+        return None, {}
+    alias = aliases[0]
+    entry = _with_hidden_password(tasks[alias])
+    settings.TASKS = {**tasks, alias: entry}
+    return alias, entry
+
+
+class _Url(str):
+    """A URL whose `repr` has no password."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return repr(redacted(self))
+
+
+def _with_hidden_password(entry: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a copy of an entry in which Django's error reports, which print every setting, find no password.
+
+    Django hides the option `password` by itself, but only in a plain `dict`.
+    """
+    options = dict(entry.get("OPTIONS", {}))
+    if isinstance(options.get("url"), str):
+        options["url"] = _Url(options["url"])
+    return {**entry, "OPTIONS": options}
 
 
 def _is_subclass(path: str) -> bool:
@@ -103,8 +133,12 @@ def loaded_mask(alias: str | None, given: object) -> Callable[[str, Any], object
 
 def _takes_two(function: Callable[..., object]) -> bool:
     try:
-        inspect.signature(function).bind("name", "value")
-    except TypeError, ValueError:
+        signature = signature_of(function)
+    except Exception:  # noqa: BLE001  (evaluating an annotation may raise anything, and says nothing about the mask)
+        return True
+    try:
+        signature.bind("name", "value")
+    except TypeError:
         return False
     return True
 
