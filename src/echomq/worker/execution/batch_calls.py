@@ -23,7 +23,7 @@ from echomq.runtime.active_jobs import ActiveJob, set_started
 from echomq.runtime.cancellation import RunToken, current
 from echomq.runtime.consumer import abandoned_tasks
 from echomq.runtime.outcomes import RELEASED, Outcome
-from echomq.worker.execution import timeouts
+from echomq.worker.execution import django_health_checks, timeouts
 from echomq.worker.execution.batch_halving import Answers, Member
 from echomq.worker.execution.child_results import ChildResults
 from echomq.worker.execution.framework_scopes import batch_call_layers
@@ -59,6 +59,7 @@ class LocalCalls:
         run.timeout_ms, run.call = None, (args, kwargs)
         context = middleware = None
         if self._layers or host.layers:
+            django_health_checks.check_other_threads()  # the async hooks of all batches query in one thread
             context = run.context(member.token)
             middleware = MiddlewareRunner(context, [*self._layers, *host.layers], {}, {}, host.side_threads)
         elif active is None:  # for a job that a worker has claimed, `current_job()` creates the context on demand

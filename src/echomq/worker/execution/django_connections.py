@@ -4,25 +4,28 @@ A worker treats a job as Django treats a request. In a test's drain, jobs borrow
 their own, because an open connection prevents the test database from being dropped.
 
 For caches and the script prefix, see `django_scope.py`. For the query of an interrupted job, see `django_queries.py`.
-For the async queries of a plain job, see `django_shared_thread.py`.
+For the objects that an async run shares, see `django_run_connections.py`. For dropped connections in pools and in other
+threads, see `django_health_checks.py`.
 """
 
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import AsyncGenerator, Callable, Generator, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from typing import Any, Final, TypeVar
 
 from echomq.app.jobs.resuming.step_writes import in_callers_blocks
 from echomq.helpers.loaded_modules import loaded
+from echomq.worker.execution.django_health_checks import check_other_threads
+from echomq.worker.execution.django_run_connections import ALLOW_ON_LOOP, RunConnections, current_run, extend
 
 T = TypeVar("T")
 
-_ALLOW_ON_LOOP: Final = "DJANGO_ALLOW_ASYNC_UNSAFE"
 _SET_BY_ECHOMQ: Final = "during a hook of EchoMQ"
 
 _lent: Final = ContextVar[Sequence[Any] | None]("echomq lent connections", default=None)
@@ -48,12 +51,16 @@ def has_database_without_pool() -> bool:
 
 
 def call_with_connections(function: Callable[[], T]) -> T:
-    """Call a blocking function, and close this thread's broken and expired connections before and after it.
+    """Call a blocking function that a task has handed to this thread, such as a plain hook.
 
-    This is for functions that a coroutine job runs in another thread, such as plain hooks.
+    Within an async run, the function uses the run's connections. Otherwise it uses the thread's, as a plain job does.
     """
-    if not is_set_up():
-        return function()
+    if (run := current_run.get()) is not None:
+        return run.call(partial(_call_in_thread, function) if _lent.get() else function)
+    return _call_in_thread(function) if is_set_up() else function()
+
+
+def _call_in_thread(function: Callable[[], T]) -> T:
     with in_thread():
         return function()
 
@@ -68,36 +75,71 @@ def in_thread(_: object = None, *, for_good: bool = False) -> Generator[None]:
         with _borrowing(lent):
             yield
         return
-    _close()
-    try:
-        yield
-    finally:
-        _close(for_good=for_good or lent is not None)
+    with check_other_threads():
+        _close()
+        try:
+            yield
+        finally:
+            _close(for_good=for_good or lent is not None)
 
 
 @asynccontextmanager
 async def in_task(_: object = None) -> AsyncGenerator[None]:
-    """Give a coroutine's queries a dedicated thread, as Django does for an async view, and close their connections."""
-    sync: Any = import_module("asgiref.sync")
-    context = sync.ThreadSensitiveContext()
-    # By default asgiref would reuse the thread of an enclosing view or test, which may be blocked waiting for this
-    # coroutine.
-    # These asgiref attributes are undocumented, and a standalone worker works without them.
-    with suppress(AttributeError):
-        context.token = sync.SyncToAsync.thread_sensitive_context.set(context)
-        sync.AsyncToSync.executors.current = None
-    with_thread = getattr(sync.SyncToAsync, "context_to_thread_executor", None)
+    """Give a coroutine its own connections and a thread for its queries, and close the connections after the block."""
+    _connections()  # the run's objects are found only through the extended handler
+    sync: Any = sys.modules["asgiref.sync"]  # `django.db` has imported it, and `import_module` is slow
+    run, borrowed, lent = RunConnections(), ExitStack(), _lent.get()
+    context = _context_for(run, sync)
+    # Resetting these context variables would only cost time, because the block ends with its task.
+    current_run.set(run)
+    check_other_threads()
     async with context:
-        borrowed = ExitStack()
-        if lent := _lent.get():
-            await sync.sync_to_async(borrowed.enter_context)(_borrowing(lent))
         try:
+            if lent:
+                await sync.sync_to_async(borrowed.enter_context)(_borrowing(lent))
             yield
         finally:
-            if lent:
-                await sync.sync_to_async(borrowed.close)()
-            elif with_thread is None or context in with_thread:  # close connections only if the job used a thread
-                await sync.sync_to_async(_close)(for_good=True)
+            try:
+                if lent:
+                    await sync.sync_to_async(borrowed.close)()
+                elif run.end():
+                    await _after_queries()
+            finally:
+                if run.query_thread is not None:
+                    run.query_thread.shutdown(wait=False)
+                # A task that outlives the job gets another thread from asgiref.
+                getattr(sync.SyncToAsync, "context_to_thread_executor", {}).pop(context, None)
+
+
+def _context_for(run: RunConnections, sync: Any) -> Any:
+    """Return the `ThreadSensitiveContext` that sends this task's `sync_to_async` calls to `run`.
+
+    asgiref's public way is only the fallback for its undocumented attributes. That way refuses the queries of a task
+    that outlives the job, and makes a job without queries a tenth slower.
+    """
+    context = sync.ThreadSensitiveContext()
+    try:
+        sync.AsyncToSync.executors.current = None  # an enclosing view's or test's thread may be waiting for this task
+        sync.SyncToAsync.context_to_thread_executor[context] = run
+        context.token = sync.SyncToAsync.thread_sensitive_context.set(context)
+    except AttributeError:
+        return sync.ThreadSensitiveContext(executor=run)
+    return context
+
+
+async def wait_for_queries(*_: object) -> None:
+    """Wait for the `sync_to_async` call that a failed or cancelled async run may have left running.
+
+    Hooks and dependencies share that call's connections, so they could reset its schema or join its transaction.
+    """
+    run = current_run.get()
+    if run is not None and run.query_thread is not None and vars(run.objects):
+        await _after_queries()
+
+
+async def _after_queries() -> None:
+    """Make an empty call in the run's thread, which takes its calls in order."""
+    await import_module("asgiref.sync").sync_to_async(lambda: None)()
 
 
 @contextmanager
@@ -106,17 +148,17 @@ def on_loop() -> Generator[None]:
 
     The hook is not moved to a thread, because there it could not set a signal handler or access the loop.
     """
-    if not is_set_up() or os.environ.get(_ALLOW_ON_LOOP):
+    if not is_set_up() or os.environ.get(ALLOW_ON_LOOP):
         yield
         return
-    os.environ[_ALLOW_ON_LOOP] = _SET_BY_ECHOMQ
+    os.environ[ALLOW_ON_LOOP] = _SET_BY_ECHOMQ
     try:
-        with in_thread(for_good=True):
+        with current_run.set(None), in_thread(for_good=True):
             yield
     finally:
         # If the hook has changed `DJANGO_ALLOW_ASYNC_UNSAFE`, keep the hook's value.
-        if os.environ.get(_ALLOW_ON_LOOP) == _SET_BY_ECHOMQ:
-            os.environ.pop(_ALLOW_ON_LOOP, None)
+        if os.environ.get(ALLOW_ON_LOOP) == _SET_BY_ECHOMQ:
+            os.environ.pop(ALLOW_ON_LOOP, None)
 
 
 def close_all() -> None:
@@ -210,9 +252,13 @@ def _close(*, for_good: bool = False) -> None:
         if for_good:
             connection.close()
         else:
+            # `CONN_HEALTH_CHECKS` sets this attribute, but only when Django connects, which may have been at import.
+            connection.health_check_enabled = True
             connection.close_if_unusable_or_obsolete()
 
 
 @cache
 def _connections() -> Any:
-    return import_module("django.db").connections
+    connections = import_module("django.db").connections
+    extend(connections)
+    return connections

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
 from echomq.helpers.loaded_modules import loaded
-from echomq.worker.execution import django_connections
+from echomq.worker.execution import django_connections, django_health_checks
 from echomq.worker.execution.django_scope import DjangoScope
 
 T = TypeVar("T")
@@ -31,6 +31,7 @@ def framework_layers(*, has_codec: bool) -> list[Layer]:
     if has_codec and loaded("sentry_sdk", "isolation_scope"):
         layers.append(Layer(around=import_module(_SENTRY).scope_block))
     if django_connections.is_set_up():
+        django_health_checks.check_pools()
         layers.append(Layer(around=DjangoScope()))
         layers.append(Layer(around=django_connections.in_thread, aaround=django_connections.in_task))
     flask = loaded("flask", "has_app_context", "current_app")

@@ -36,7 +36,7 @@ from echomq.helpers.callables import is_awaitable, yields
 from echomq.identity.errors import InvalidInputError
 from echomq.runtime.error_text import summary
 from echomq.wire.loop_lifetime import plain_task
-from echomq.worker.execution import django_connections
+from echomq.worker.execution import django_connections, django_health_checks
 from echomq.worker.execution.dependency_injection import resolve
 from echomq.worker.execution.framework_scopes import framework_layers
 from echomq.worker.logs.hook_logging import open_to_hooks
@@ -340,6 +340,7 @@ def _worker_scoped(dependencies: Iterable[Dependency]) -> Iterator[Dependency]:
 
 
 def _scope(plain: bool) -> AbstractContextManager[None]:
+    django_health_checks.check_other_threads()  # the lifespan's connections may have been idle since the startup
     return django_connections.on_loop() if plain else nullcontext()
 
 

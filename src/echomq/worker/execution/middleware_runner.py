@@ -26,7 +26,7 @@ from echomq.runtime import fork_guard
 from echomq.runtime.cancellation import RunToken
 from echomq.runtime.error_text import one_line, traceback_of
 from echomq.worker.execution.dependency_injection import Created, LoopManager, Needs, Values, resolve, resolve_in_thread
-from echomq.worker.execution.django_shared_thread import close_broken_connections
+from echomq.worker.execution.django_connections import wait_for_queries
 from echomq.worker.execution.returned_coroutines import await_for_thread
 from echomq.worker.execution.side_threads import SideThreads, await_on_loop
 
@@ -81,6 +81,7 @@ class MiddlewareRunner:
                 check_return(self._job)
             except BaseException as error:
                 failure = error
+                stack.push_async_callback(wait_for_queries)
                 await afinish_steps(self._job, error)  # finish the steps before their dependencies are closed
                 raise
             finally:
@@ -97,6 +98,8 @@ class MiddlewareRunner:
         """
         fork_guard.end_if_forked(self._forks)
         raised, cut_short = None, False
+        if error is not None:
+            self._entered.append(wait_for_queries)
         while self._entered:
             entered = self._entered.pop()
             if not isinstance(entered, Layer):
@@ -174,9 +177,6 @@ class MiddlewareRunner:
                         self._await_in_thread(returned)
                 except BaseException as other:  # noqa: BLE001  (whatever a hook raises, the verdict stays)
                     self._log_hook_error(hook, other)
-                    close_broken_connections(other, self._loop)
-        if error is not None:
-            close_broken_connections(error, self._loop)
         return raised
 
     def _result(self, returned: object, token: RunToken | None) -> object:

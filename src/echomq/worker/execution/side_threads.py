@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar
 
 from echomq.runtime.thread_pool import ThreadPool
 from echomq.worker.execution.django_connections import call_with_connections
+from echomq.worker.execution.django_run_connections import current_run
 
 T = TypeVar("T")
 
@@ -70,6 +71,8 @@ class ExecutorThreads(SideThreads):
     """A `SideThreads` that works on any loop, using that loop's default executor."""
 
     def _start(self, context: Context, function: Callable[[], T]) -> asyncio.Future[T]:
+        if (run := current_run.get()) is not None:
+            function = partial(run.call, function)
         return asyncio.get_running_loop().run_in_executor(None, context.run, function)
 
 

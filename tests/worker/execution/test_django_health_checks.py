@@ -1,4 +1,4 @@
-"""The async queries of plain jobs share one connection, which is replaced once it has broken, and only then."""
+"""A connection that the database has dropped fails no job, and a connection that works is not replaced."""
 
 import json
 
@@ -11,7 +11,7 @@ import asyncio, functools, json, os, threading
 import django, psycopg
 from asgiref.sync import sync_to_async
 from django.conf import settings
-from django.db import OperationalError, connection
+from django.db import connection
 from echomq import Depends, EchoMQ, Middleware, Worker, current_job
 
 database = json.loads(os.environ["DATABASE"])
@@ -19,12 +19,13 @@ settings.configure(DATABASES={"default": database})
 django.setup()
 mq = EchoMQ(default_queue=os.environ["QUEUE"], max_attempts=1)
 
-@sync_to_async
-def query(sql="select 1"):
+def plain_query(sql="select 1"):
     with connection.cursor() as cursor:
         cursor.execute(sql)
         with open("backends", "a") as file:
             print(connection.connection.info.backend_pid, file=file)
+
+query = sync_to_async(plain_query)
 
 def drop_connections():
     with psycopg.connect(host=database["HOST"], user=database["USER"], dbname="postgres") as other:
@@ -49,6 +50,15 @@ def run(*steps, concurrency=1):
 """
 
 JOBS = {
+    "plain": "@mq.job\ndef work(): plain_query()",
+    "plain in a process": "@mq.job(process=True)\ndef work(): plain_query()",
+    "plain batch": "@mq.batch(size=1, queue=os.environ['QUEUE'])\ndef many(items): plain_query()\nwork = many.s(0)",
+    "to_thread": """
+from concurrent.futures import ThreadPoolExecutor
+mq.on_startup(lambda: asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1)))
+@mq.job
+async def work(): await asyncio.to_thread(plain_query)
+""",
     "asyncio.run": "@mq.job\ndef work(): asyncio.run(query())",
     "process": "@mq.job(process=True)\ndef work(): asyncio.run(query())",
     "returned coroutine": "@mq.job\ndef work(): return query()",
@@ -60,16 +70,13 @@ class Audit(Middleware):
 @mq.job
 def work(): ...
 """,
-    "wrapped error in a task group": """
-async def both():
-    async with asyncio.TaskGroup() as group:
-        group.create_task(query())
-@mq.job
-def work():
-    try:
-        asyncio.run(both())
-    except Exception:
-        raise LookupError from None
+    "hook of a batch's job": """
+@mq.middleware
+class Audit(Middleware):
+    async def before(self, job): await query()
+@mq.batch(size=1, queue=os.environ["QUEUE"])
+def many(items): ...
+work = many.s(0)
 """,
     "batch": "@mq.batch(size=1, queue=os.environ['QUEUE'])\ndef many(items): asyncio.run(query())\nwork = many.s(0)",
 }
@@ -91,16 +98,105 @@ def backends(server, queue, tmp_path, postgres):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("job", JOBS)
-def test_dropped_connection_fails_one_job_and_is_replaced(backends, job):
-    old, also_old, new, also_new = backends(JOBS[job], "work, work, drop_connections, work, work, work")
+def test_kept_connection_that_was_dropped_is_replaced_before_the_next_job_uses_it(backends, job):
+    steps = "work, work, drop_connections, work, work"
+    old, also_old, new, also_new = backends(JOBS[job], steps, CONN_MAX_AGE=None)
     assert old == also_old != new == also_new
 
 
 @pytest.mark.slow
-def test_dropped_connection_returns_to_its_pool(backends):
-    pool = {"pool": {"min_size": 1, "max_size": 1}}
-    old, new = backends(JOBS["asyncio.run"], "work, drop_connections, work, work", OPTIONS=pool)
+def test_dropped_connection_that_a_job_process_has_opened_at_import_is_replaced(backends):
+    program = """
+@mq.job(process=True)
+def idle(): ...
+if __name__ != "__main__":
+    plain_query()
+"""
+    steps = "idle, drop_connections, work"
+    at_import, new = backends(program + JOBS["plain in a process"], steps, CONN_MAX_AGE=None)
+    assert at_import != new
+
+
+@pytest.mark.slow
+def test_dropped_connection_of_a_startup_hook_is_replaced_for_later_hooks(backends):
+    program = """
+@mq.on_startup
+async def start(): await query()
+@mq.on_shutdown
+async def stop(): await query()
+@mq.job
+def idle(): ...
+"""
+    old, new = backends(program, "idle, drop_connections")
     assert old != new
+
+
+@pytest.mark.slow
+def test_dropped_connection_of_the_shared_thread_returns_to_its_pool(backends):
+    pool = {"pool": {"min_size": 1, "max_size": 1}}
+    old, new = backends(JOBS["asyncio.run"], "work, drop_connections, work", OPTIONS=pool)
+    assert old != new
+
+
+FILL = """
+def fill():
+    plain_query()
+    connection.close()
+    connection.pool.wait()
+"""
+POOLS = {
+    "made by a job": "fills = mq.job(fill)\n" + JOBS["plain"],
+    "made at import": "fill()\nfills = mq.job(name='idle')(lambda: None)\n" + JOBS["plain"],
+    "async": "fills = mq.job(fill)\n@mq.job\nasync def work(): await query()",
+    "process": "fills = mq.job(process=True)(fill)\n" + JOBS["plain in a process"],
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("pool", POOLS)
+def test_single_job_gets_a_connection_from_a_pool_of_ten_dropped_ones(backends, pool):
+    old, new = backends(FILL + POOLS[pool], "fills, drop_connections, work", OPTIONS={"pool": {"min_size": 10}})
+    assert old != new
+
+
+@pytest.mark.slow
+def test_pool_keeps_its_own_check_however_many_connections_it_hands_out(backends):
+    program = """
+def check(raw):
+    with open("backends", "a") as file:
+        print("checked", file=file)
+connection.settings_dict["OPTIONS"]["pool"] = {"min_size": 1, "check": check}
+
+@mq.job
+def work():
+    for _ in range(1200):  # more than the recursion limit
+        connection.ensure_connection()
+        connection.close()
+"""
+    assert backends(program, "work") == ["checked"] * 1200
+
+
+@pytest.mark.slow
+def test_job_checks_a_connection_only_once_and_only_if_it_queries(backends):
+    program = """
+from django.db.backends.postgresql.base import DatabaseWrapper
+
+def is_usable(self):
+    with open("backends", "a") as file:
+        print("checked", file=file)
+    return True
+DatabaseWrapper.is_usable = is_usable
+
+@mq.job
+def idle(): ...
+
+@mq.job
+def work():
+    for _ in range(2):
+        connection.cursor()
+        asyncio.run(sync_to_async(lambda: connection.cursor())())
+"""
+    assert backends(program, "work, idle, work, idle", CONN_MAX_AGE=None) == ["checked"] * 2
 
 
 @pytest.mark.slow
@@ -124,7 +220,7 @@ def in_shared_thread(function, *arguments):
     return asyncio.run(sync_to_async(function)(*arguments))
 
 @mq.job
-def fails(): raise OperationalError
+def fails(): asyncio.run(query())
 
 @mq.job
 def recovers():
@@ -142,20 +238,3 @@ def recovers():
 """
     in_transaction, *after_commit = backends(program, "recovers, concurrency=2")
     assert after_commit == [in_transaction]
-
-
-@pytest.mark.slow
-def test_fork_can_make_async_queries_after_the_check_has_started_the_shared_thread(backends):
-    program = """
-import multiprocessing
-
-@mq.job
-def fails(): raise OperationalError
-
-@mq.job
-def forks():
-    child = multiprocessing.get_context("fork").Process(target=lambda: asyncio.run(query()), daemon=True)
-    child.start()
-    child.join(30)
-"""
-    assert len(backends(program, "fails, forks")) == 1
