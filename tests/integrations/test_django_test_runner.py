@@ -206,6 +206,27 @@ def test_run_that_sends_nothing_needs_no_server(has_url: bool, server: Server) -
 
 
 @pytest.mark.slow
+def test_without_an_embedded_server_as_on_windows_only_a_send_fails_and_names_the_test_url() -> None:
+    text = """
+        from echomq._system import system
+        system.HAS_UNIX_SOCKETS = False
+        import django
+        django.setup()
+        from django.test.utils import setup_test_environment, teardown_test_environment
+        from echomq.errors import EmbeddedServerError
+        from shop.jobs import note
+
+        setup_test_environment()
+        try:
+            note.enqueue("test")
+        except EmbeddedServerError as error:
+            print(error)
+        teardown_test_environment()
+    """
+    assert "ECHOMQ_TEST_URL" in run("-c", dedent(text)).stdout
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "has_url"), [("forkserver", False), ("fork", False), ("fork", True), ("spawn", True)]
 )
@@ -364,11 +385,14 @@ def test_app_has_its_real_server_before_and_after_the_run_even_if_a_block_spans_
 def test_use_server_overrides_the_temporary_server_only_with_a_url(server: Server) -> None:
     program(
         """
-        early = EchoMQ()
+        from echomq.errors import EchoMQError
+
+        early, at_startup = EchoMQ(), mq.connection()
         early.use_server(os.environ["SERVER"])
         setup_test_environment()
         early.remote("shop.jobs.note").enqueue("early")
         mq.use_server(wire=4)
+        SimpleTestCase().assertRaisesRegex(EchoMQError, "closed", at_startup.execute, "PING")
         note.enqueue("test")
         assert mq.backend.connections.wire == 4
         mq.use_server(os.environ["SERVER"])
