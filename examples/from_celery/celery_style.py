@@ -5,12 +5,14 @@ import asyncio
 import inspect
 import json
 import logging
+import sys
 from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import partial, update_wrapper
 from types import FunctionType
-from typing import Any, Generic, ParamSpec, TypeVar, overload
+from typing import Any, Generic, ParamSpec, TypeVar, cast, overload
 from uuid import uuid4
 
 from kombu.utils.json import dumps, loads
@@ -119,10 +121,11 @@ class Task(Generic[P, R]):
         own_id = str(task_id) if task_id else new_id
         call = send.options(own_id=own_id).s(*args, **kwargs)  # a bad call must raise before anything is deleted
         is_free = not task_id or self._free(str(task_id), options.get("queue", self.job.queue))
-        job = call.enqueue() if is_free else None
-        if job is None or (task_id and job.duplicate):  # a duplicate means that another sender was faster
-            log.warning("task id %r is still in use, so %s is sent with the id %s", own_id, self.job.name, new_id)
-            own_id, job = new_id, send.options(own_id=new_id).enqueue(*args, **kwargs)
+        with at_once() if task_id or has_expired else nullcontext():  # these sends need the server's answer
+            job = call.enqueue() if is_free else None
+            if job is None or (task_id and job.duplicate):  # a duplicate means that another sender was faster
+                log.warning("task id %r is still in use, so %s is sent with the id %s", own_id, self.job.name, new_id)
+                own_id, job = new_id, send.options(own_id=new_id).enqueue(*args, **kwargs)
         if has_expired and not job.duplicate:
             job.cancel("expired")
         return Result(own_id, job)
@@ -164,6 +167,12 @@ def seconds_until(when: object) -> float:
     if isinstance(when, int | float):
         return when
     return (when if isinstance(when, timedelta) else instant(when) - datetime.now(UTC)).total_seconds()
+
+
+def at_once() -> AbstractContextManager[object]:
+    """Send at once, as Celery does, even if the app is `echomq.django.mq` and an atomic block is open."""
+    django = sys.modules.get("echomq.django")
+    return nullcontext() if django is None else cast("AbstractContextManager[object]", django.at_once())
 
 
 def on_commit(send: Callable[[], object]) -> None:

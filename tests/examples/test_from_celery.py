@@ -263,3 +263,22 @@ with mq.eager():
     assert done.stdout.splitlines() == ["ending rolled back", "ending committed", *["how was order committed?"] * 2], (
         done.stderr
     )
+
+
+@pytest.mark.slow
+def test_in_an_atomic_block_of_djangos_app_only_a_send_that_needs_the_servers_answer_goes_at_once(server):
+    program = """
+from django.conf import settings
+settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}})
+from django.db import transaction
+from celery_style import Task
+from echomq.django import mq
+
+task = Task(mq, lambda: None, name="task")
+with transaction.atomic():
+    sent = [task.delay(), task.apply_async(task_id="17"), task.apply_async(expires=-1)]
+    transaction.set_rollback(True)
+print(*(result.job.state() for result in sent))
+"""
+    done = python("-c", program, folder=EXAMPLE, ECHOMQ_URL=server.url)
+    assert done.stdout == "absent pending dead\n", done.stderr

@@ -17,7 +17,9 @@ from pathlib import Path
 import pytest
 
 from echomq import EchoMQ
+from echomq.wire import connect
 from support.deaths import kill
+from support.manual import section
 from support.postgres import Database
 from support.requirements import require_linux
 from support.servers import Server, wait_until
@@ -25,6 +27,7 @@ from support.subprocesses import SOURCE, Process, python
 
 PROJECT = Path(__file__).with_name("django_project")
 MANAGE = str(PROJECT / "manage.py")
+WITH_OUTBOX = 'TASKS["default"]["OPTIONS"]["outbox"] = True'
 TWO_DATABASES = """
 DATABASES["other"] = DATABASES["default"] | {"NAME": DATABASES["default"]["NAME"] + "_other"}
 TASKS["default"]["OPTIONS"]["outbox"] = True
@@ -78,6 +81,52 @@ def test_atomic_block_test_cases_pass() -> None:
 def test_transaction_test_cases_pass_on_postgres(postgres: Database) -> None:
     passes("atomic", inherited=4, DATABASE=json.dumps(postgres.django))
     passes("databases", DATABASE=json.dumps(postgres.django), MORE_SETTINGS=TWO_DATABASES)
+
+
+@pytest.mark.parametrize("more", ["", pytest.param(WITH_OUTBOX, marks=pytest.mark.slow)], ids=["memory", "outbox"])
+def test_every_send_follows_its_transaction(more: str) -> None:
+    passes("commits", inherited=5, MORE_SETTINGS=more)
+
+
+ORDERS = """
+import sys
+from django.db import transaction
+from echomq.django import mq
+
+for queue in sys.argv[1:]:
+    committed = []
+    try:
+        with transaction.atomic():
+            transaction.on_commit(lambda: committed.append(True))
+            job = mq.remote("ship", queue=queue).enqueue()
+        print(job.state())
+    except Exception as error:
+        print(type(error).__name__, "after the commit" if committed else "in the block")
+        print(error, file=sys.stderr)
+"""
+
+
+@pytest.mark.slow
+def test_transaction_checks_its_own_primary_of_a_cluster_with_the_manuals_permissions(start_cluster) -> None:
+    cluster = start_cluster()
+    rule = re.search(r"^ACL SETUSER name (~emq.*)$", section("servers.md#permissions"), re.MULTILINE)[1]
+    for node in cluster.nodes:
+        node.execute("ACL", "SETUSER", "name", "on", ">secret", *rule.split())
+    connect(cluster.url).close()  # a full primary could not store the fence
+    _, full, read_only = nodes = cluster.primaries
+    full.execute("CONFIG", "SET", "maxmemory", 1)
+    read_only.execute("CONFIG", "SET", "min-replicas-to-write", 1)
+    done = in_project(
+        "-c",
+        ORDERS,
+        *(cluster.queue_on(node) for node in nodes),
+        SERVER=cluster.url.replace("//", "//name:secret@"),
+        MORE_SETTINGS="TASKS['default']['OPTIONS']['patience'] = 0",
+    )
+    full.execute("CONFIG", "SET", "maxmemory", 0)
+    read_only.execute("CONFIG", "SET", "min-replicas-to-write", 0)
+    lines = ["pending", "ServerFullError in the block", "ServerError in the block"]
+    assert done.stdout.splitlines() == lines, done.stderr
 
 
 def test_task_waits_for_the_atomic_blocks_of_all_databases() -> None:
@@ -531,9 +580,6 @@ print(double.enqueue(21).return_value)
 """
     done = python("-c", program)
     assert done.stdout == "42\n", done.stderr
-
-
-WITH_OUTBOX = 'TASKS["default"]["OPTIONS"]["outbox"] = True'
 
 
 def test_outbox_test_cases_pass_on_sqlite() -> None:

@@ -25,6 +25,7 @@ GROWS = {
     *(
         "admit",
         "admit_many",
+        "check_send",
         "enqueue",
         "enqueue_many",
         "repeat_fire",

@@ -240,6 +240,7 @@ EAGER = NoMeaning(
     "a job runs when it is sent, so none ever waits",
 )
 TASK = NoMeaning(Verdict.UNWRITTEN, KEYS + IDS, "Django has no word for these, and they belong to a single send")
+UNORDERED = NoMeaning(Verdict.REFUSED, ("lane_ordered", "order"), "the next transaction could overtake the send")
 MANY = NoMeaning(Verdict.FAILS, ("resuming",), "one call is for many jobs")
 NO_SERVER = NoMeaning(Verdict.ASIDE, ("process", "result_ttl", "keep_info"), "all is in the test's own process")
 
@@ -266,8 +267,12 @@ class Way:
         return "size" in self.defines
 
     @property
-    def is_task(self) -> bool:
+    def needs_django(self) -> bool:
         return self.mode.startswith("django")
+
+    @property
+    def is_task(self) -> bool:
+        return self.send is django_task
 
 
 def enqueue(cell: Cell, what: Any) -> Any:
@@ -440,6 +445,11 @@ def django_task(cell: Cell, tag: str) -> None:
         cell.task.using(**using).enqueue(tag)
 
 
+def in_a_block(cell: Cell, what: Any) -> Any:
+    with import_module("django.db.transaction").atomic():
+        return what.enqueue()
+
+
 def batch(name: str, send: Callable[[Cell, str], Any], *without: NoMeaning, mode: str = "worker") -> Way:
     """Return a way for a batch function. It gets its own stage, since a batch queue must have no other jobs."""
     return Way(name, send, (*without, MANY), f"{mode} with batches", {"size": 4})
@@ -499,8 +509,10 @@ WAYS = (
     batch("item in the outbox", within(alone, outbox), STORED),
     batch("item from echomq send", command, TYPED),
     batch("item in eager mode", within(alone), EAGER, NO_SERVER, mode="eager"),
-    Way("shop.task", django_task, (TASK,), mode="django"),
+    Way("shop.task", django_task, (TASK, UNORDERED), mode="django"),
     Way("shop.task_in_the_outbox", django_task, (TASK,), mode="django outbox"),
+    Way("atomic block", within(alone, in_a_block), (UNORDERED,), mode="django"),
+    Way("parent in Django's outbox", within(parent, in_a_block), (LAST,), mode="django outbox"),
     Way("testing", within(alone), mode="testing"),
     Way("eager", within(alone), (EAGER, NO_SERVER), mode="eager"),
     Way("child in eager mode", within(child), (AWAITED, EAGER, NO_SERVER), mode="eager"),

@@ -5,13 +5,12 @@ This module uses raw SQL, because saving a model would send signals, whose recei
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
+from itertools import batched, groupby
 from typing import Any, Final, TypeVar
-from weakref import WeakKeyDictionary
 
 from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, OperationalError, connections, transaction
@@ -19,9 +18,11 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.connection import ConnectionProxy
 
 from echomq.app.client.job_handle import Job
-from echomq.app.jobs.flow_tree import CallOrFlow
+from echomq.app.client.planned import Planned
+from echomq.app.jobs.flow_tree import CallOrFlow, as_one
 from echomq.app.time_arguments import Seconds
 from echomq.django._app import ALIAS, OPTIONS, mq
+from echomq.django._commit_hooks import Held, send_after
 from echomq.django._settings import misconfigured
 from echomq.identity.errors import InvalidInputError
 from echomq.integrations.outbox_relay import (
@@ -36,7 +37,8 @@ from echomq.integrations.outbox_relay import (
 
 R = TypeVar("R")
 
-_INSERT: Final = "INSERT INTO echomq_outbox (id, call, added_at) VALUES (%s, %s, %s)"
+_INSERT: Final = "INSERT INTO echomq_outbox (id, call, added_at) VALUES "
+_ROWS_PER_INSERT: Final = 250
 _INSERT_KEY: Final = "INSERT INTO echomq_once (key, added_at) VALUES (%s, %s)"
 _IF_NEW: Final = " ON CONFLICT DO NOTHING"
 
@@ -82,18 +84,6 @@ class _Rows(Table):
                 _execute(db, statement, *ids)
 
 
-@dataclass(slots=True)
-class _Added:
-    """A job that is waiting for its transaction to commit.
-
-    The jobs form a linked list in the order they were added, so that the first commit callback sends them all at once.
-    """
-
-    job: Job[object]
-    next: _Added | None = None
-    is_sent: bool = False
-
-
 def _database_host() -> str | None:
     database = connections.settings[DEFAULT_DB_ALIAS]
     return None if "sqlite" in database["ENGINE"] else database["HOST"] or ""
@@ -101,7 +91,6 @@ def _database_host() -> str | None:
 
 _relay: Final = Relay(mq, _database_host())
 _rows: Final = _Rows()
-_last_added: Final = WeakKeyDictionary[BaseDatabaseWrapper, _Added]()
 
 
 def add(connection: BaseDatabaseWrapper, call: CallOrFlow[R]) -> Job[R]:
@@ -115,17 +104,37 @@ def add(connection: BaseDatabaseWrapper, call: CallOrFlow[R]) -> Job[R]:
     db = _database("add", connection)
     if db.alias != DEFAULT_DB_ALIAS:
         raise InvalidInputError(f"the outbox must use the default database, which workers read, not {db.alias!r}")
-    job, text, is_new = _relay.row_of(call)
-    _write(db, _INSERT if is_new else _INSERT + _IF_NEW, job.id, text)
-    # With manual transaction management, `on_commit` callbacks don't run, so leave the job in the outbox.
-    if _warn_if_manual(db) and not db.in_atomic_block:
-        return job
-    added = _Added(job)
-    if (last := _last_added.get(db)) is not None:
-        last.next = added
-    _last_added[db] = added
-    db.on_commit(partial(_send_from, added))
+    planned = as_one("outbox", call, mq)
+    (job,) = _store(db, [planned])
+    # Unlike that of a waiting send, this handle refuses nothing, and never stands for another job.
+    _send_at_commit(db, [Held(send_rows, [planned], [job])])
     return job
+
+
+def hold(jobs: Sequence[Held], on_commit: Callable[[], None] = lambda: None) -> None:
+    """Like `add`, for the jobs of a send that waits for the commit. They already have their ids and handles."""
+    _check_is_on()
+    db = connections[DEFAULT_DB_ALIAS]
+    _store(db, [job.tops[0] for job in jobs])
+    _send_at_commit(db, jobs, on_commit)
+
+
+def send_rows(jobs: Sequence[Held]) -> None:
+    """Send the rows of these jobs, which have been committed."""
+    _relay.send_committed(_rows, [job.handles[0] for job in jobs])
+
+
+def store_and_send(jobs: Sequence[Held]) -> None:
+    """Send jobs by way of the outbox, while the default database is in no atomic block."""
+    hold([Held(send_rows, job.tops, job.handles) for job in jobs])
+
+
+def _send_at_commit(
+    db: BaseDatabaseWrapper, jobs: Sequence[Held], on_commit: Callable[[], None] = lambda: None
+) -> None:
+    # With manual transaction management, `on_commit` callbacks don't run, so leave the jobs in the outbox.
+    if not _warn_if_manual(db) or db.in_atomic_block:
+        send_after([db] if db.in_atomic_block else [], jobs, on_commit)
 
 
 def once(connection: BaseDatabaseWrapper, key: str) -> bool:
@@ -186,9 +195,19 @@ def _check_is_on() -> None:
         )
 
 
-def _write(db: BaseDatabaseWrapper, insert: str, job_id: str, text: str) -> None:
-    """Insert a row. If it went to another schema than a new connection would read, take it back and raise."""
-    values: list[Any] = [job_id, text, _now(db)]
+def _store(db: BaseDatabaseWrapper, jobs: Sequence[Planned]) -> list[Job[Any]]:
+    """Insert a row for each job, many with each statement, and return their handles."""
+    rows = [_relay.row_of(job) for job in jobs]
+    for is_new, alike in groupby(rows, lambda row: row[2]):
+        for page in batched(alike, _ROWS_PER_INSERT, strict=False):
+            _insert(db, [(job.id, text) for job, text, _ in page], "" if is_new else _IF_NEW)
+    return [job for job, _, _ in rows]
+
+
+def _insert(db: BaseDatabaseWrapper, rows: Sequence[tuple[str, str]], on_conflict: str) -> None:
+    """Insert rows. If they went to another schema than a new connection would read, take them back and raise."""
+    insert, now = _INSERT + ", ".join(["(%s, %s, %s)"] * len(rows)) + on_conflict, _now(db)
+    values: list[Any] = [value for row in rows for value in (*row, now)]
     if db.vendor != "postgresql":
         _execute(db, insert, *values)
         return
@@ -196,7 +215,7 @@ def _write(db: BaseDatabaseWrapper, insert: str, job_id: str, text: str) -> None
         cursor.execute(f"{insert} RETURNING {SCHEMA_OF_TABLE}", values)
         (schema,) = cursor.fetchone() or ("public",)
     if schema != "public" and _relay.checks.differs_for_workers(schema, lambda: schema, _schema_of_new_connection):
-        _rows.delete([job_id])
+        _rows.delete([job_id for job_id, _ in rows])
         raise InvalidInputError(_SEARCH_PATH)
 
 
@@ -211,14 +230,6 @@ def _warn_if_manual(db: BaseDatabaseWrapper) -> bool:
     if is_manual := not (db.commit_on_exit if db.in_atomic_block else db.get_autocommit()):
         _relay.warn(_MANUAL)
     return is_manual
-
-
-def _send_from(added: _Added | None) -> None:
-    jobs: list[Job[object]] = []
-    while added is not None and not added.is_sent:
-        jobs.append(added.job)
-        added.is_sent, added = True, added.next
-    _relay.send_committed(_rows, jobs)
 
 
 def _database(method: str, connection: BaseDatabaseWrapper) -> BaseDatabaseWrapper:

@@ -21,7 +21,7 @@ from sqlalchemy.schema import CreateIndex, CreateTable
 from echomq.app.app import App
 from echomq.app.client.job_handle import Job
 from echomq.app.client.sending import Chunk, Sent, asend_batches
-from echomq.app.jobs.flow_tree import CallOrFlow
+from echomq.app.jobs.flow_tree import CallOrFlow, as_one
 from echomq.app.jobs.resuming.session_writes import await_in_greenlet
 from echomq.app.time_arguments import Seconds
 from echomq.helpers.forks import on_preload
@@ -137,7 +137,7 @@ class Outbox:
         and for a session whose rollback would keep the row, or whose rows no worker would find.
         """
         session = _blocking_session("add", session)
-        job, text, is_new = self._relay.row_of(call)
+        job, text, is_new = self._relay.row_of(as_one("outbox", call, self._mq))
         bind = self._bind_among(binds_for(session, _INSERT))
         db = _connection(session, bind)
         self._check_database(db)

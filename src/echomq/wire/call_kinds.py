@@ -78,4 +78,4 @@ def only_reads(call: Call[object]) -> bool:
     """Return whether the call surely changes nothing, so that it can be sent again even if it has run."""
     if call.script is None:
         return call.command in _READS and call is not NODE_KEEPALIVE
-    return "no-writes" in call.script.source.partition("\n")[0]
+    return call.script.name == "check_send" or "no-writes" in call.script.source.partition("\n")[0]

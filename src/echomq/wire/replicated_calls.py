@@ -40,6 +40,7 @@ REPLICATED: Final = REPEATED_BY_WORKERS | {
     "enqueue_many",
     "admit",
     "admit_many",
+    "check_send",
     "schedule",
     "flow_add",
     "flow_add_rest",

@@ -441,7 +441,7 @@ def failures_in_step(cells: dict[str, Steps], stage: Any) -> Iterator[str]:
 @pytest.mark.parametrize("probe", PROBES, ids=attrgetter("name"))
 def test_option_takes_effect_with_every_send_method(probe: Probe, server: Server, queue: str) -> None:
     failures: list[str] = []
-    for mode in dict.fromkeys(way.mode for way in WAYS if not way.is_task):
+    for mode in dict.fromkeys(way.mode for way in WAYS if not way.needs_django):
         with stage_for(mode, server, queue, probe) as stage:
             cells = {way.name: steps_of(probe, way, stage) for way in WAYS if way.mode == mode}
             failures += failures_in_step(cells, stage)
@@ -449,7 +449,7 @@ def test_option_takes_effect_with_every_send_method(probe: Probe, server: Server
         pytest.fail("\n".join(failures), pytrace=False)
 
 
-def failures_of_a_task(way_name: str, socket_path: str, number: int) -> list[str]:
+def failures_in_django(way_name: str, socket_path: str, number: int) -> list[str]:
     """Check one cell of a Django row. This needs a process of its own."""
     probe, way = PROBES[number], next(each for each in WAYS if each.name == way_name)
     server = SimpleNamespace(
@@ -462,21 +462,25 @@ def failures_of_a_task(way_name: str, socket_path: str, number: int) -> list[str
         return list(failures_in_step({f"{way.name}, {probe.name}": steps_of(probe, way, stage)}, stage))
 
 
-def check_row_of_a_task(way_name: str, socket_path: str) -> None:
+def check_row_in_django(way_name: str, socket_path: str) -> None:
     for module in ("django.db.models", "django.urls", "django.test"):  # once, and not in every fork
         import_module(module)
     failures: list[str] = []
     for number in range(len(PROBES)):
         with multiprocessing.get_context("fork").Pool(1) as fork:
-            failures += fork.apply(failures_of_a_task, (way_name, socket_path, number))
+            failures += fork.apply(failures_in_django, (way_name, socket_path, number))
     sys.exit("\n".join(failures) or None)
 
 
 @pytest.mark.slow
 @pytest.mark.deadline(180)
-@pytest.mark.parametrize("way_name", [way.name for way in WAYS if way.is_task])
-def test_every_option_takes_effect_for_a_django_task(way_name: str, server: Server) -> None:
-    program = f"import test_table; test_table.check_row_of_a_task({way_name!r}, {server.socket_path!r})"
+@pytest.mark.parametrize(
+    "way_name",
+    # Jobs are held by the same code as tasks.
+    [pytest.param(way.name, marks=() if way.is_task else pytest.mark.release) for way in WAYS if way.needs_django],
+)
+def test_every_option_takes_effect_in_django(way_name: str, server: Server) -> None:
+    program = f"import test_table; test_table.check_row_in_django({way_name!r}, {server.socket_path!r})"
     path = os.pathsep.join([str(Path(__file__).parent), *sys.path])
     subprocess.run([sys.executable, "-c", program], env=os.environ | {"PYTHONPATH": path}, check=True)
 

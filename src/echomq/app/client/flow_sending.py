@@ -45,10 +45,10 @@ The reply has the id of the flow's last job, or of an existing job with the same
 def send_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
     """Enqueue one flow, given as its last job or as the members of the group that it ends with."""
     if (eager := mq.backend.eager) is not None:
-        nodes = _Numbering(tops, mint(), 0).nodes
+        nodes = _Numbering(tops, tops[0].job.minted, 0).nodes
         return nodes, unless_conflict(mq, tops[0].job, eager.internal_admit_flow(tops, nodes))
     with WatchedSend(mq, (top.job for top in tops)):
-        nodes, admitted = mq.run(flow_plan(mq.backend, tops))
+        nodes, admitted = mq.run(flow_plan(mq.backend, tops, tops[0].job.minted))
         return nodes, unless_conflict(mq, tops[0].job, admitted)
 
 
@@ -87,10 +87,16 @@ def flow_plan(backend: Backend, tops: Sequence[Planned], minted: str = "", link:
                 raise
         else:
             return nodes, admitted
-        job, other_id = with_later_ids(tops[0].job, step), next(other_ids)
+        job, other_id = replace(tops[0].job, children=with_later_ids(tops[0].job.children, step)), next(other_ids)
         if taken == nodes[0].id:  # otherwise the last job keeps a given id, which the caller may have passed on
             job, minted = replace(job, options=replace(job.options, id=job.options.id and other_id)), ""
-        tops, step = [replace(tops[0], job=job), *tops[1:]], min(2 * step, _MAX_STEP)
+        tops, step = [replace(tops[0], job=job), *with_later_ids(tops[1:], step)], min(2 * step, _MAX_STEP)
+
+
+def check_flow(tops: Sequence[Planned]) -> set[str]:
+    """Raise `InvalidInputError` if sending this flow would, without sending it. Return its queues."""
+    flows.add_tops(_Numbering(tops, "", 0).nodes)
+    return {planned.job.queue for planned in _with_descendants(tops)}
 
 
 def _with_descendants(siblings: Sequence[Planned]) -> list[Planned]:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Protocol
 
 import msgspec
 
@@ -19,6 +20,8 @@ class Send(msgspec.Struct, frozen=True, eq=False, gc=False):
     result_ttl_ms: int
     children: tuple[Planned, ...] = ()
     """The jobs that this job waits for, if it is in a flow."""
+    minted: str = ""
+    """The id that the job's handle already has, if the job has waited for a commit. If it is taken, another is used."""
 
 
 class Planned(msgspec.Struct, frozen=True, eq=False, gc=False):
@@ -39,5 +42,25 @@ def new_send(
     return Send(name, queue, options, default_ttl_ms if ttl_ms is None else ttl_ms, children)
 
 
+class Holder(Protocol):
+    """Takes the place of a send, and holds its jobs until the commit."""
+
+    def jobs(self, jobs: Iterable[Planned]) -> list[Any]:
+        """Hold jobs and flows that don't depend on each other, and return a `Job` for each."""
+        ...
+
+    def flow(self, tops: Sequence[Planned]) -> list[Any]:
+        """Hold one flow, and return a `FlowJobs` for each of its last jobs."""
+        ...
+
+
 class Transactions(Protocol):
     """Makes an app's sends wait for the commit of a framework's open transactions, as `django/_commits.py` does."""
+
+    def holder(self) -> Holder | None:
+        """Return the holder of this thread's sends, or None if they need not wait."""
+        ...
+
+    async def hold[T](self, send: Callable[..., T], *args: object) -> T | None:
+        """If this coroutine's sends must wait, call a blocking `send` in the transaction's thread. Else return None."""
+        ...

@@ -11,7 +11,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from echomq.app.client.planned import Send
+from echomq.app.client.planned import Planned, Send
 from echomq.identity.id_format import JOB, encode, parse
 from echomq.identity.minter import minter
 
@@ -70,14 +70,21 @@ def with_ids(job: Send) -> Send:
     return numbered(job, next(ids))
 
 
-def with_later_ids(job: Send, step: int) -> Send:
-    """Raise the ids that `with_ids` gave a job's descendants by `step`. They still sort before newly minted ids."""
+def with_minted_ids(tops: Sequence[Planned]) -> list[Planned]:
+    """Like `with_ids`, for all the last jobs of a flow. The first one's id is `minted`, so a send may replace it."""
+    first, *others = with_ids(replace(tops[0].job, children=tuple(tops))).children
+    job = replace(first.job, options=tops[0].job.options, minted=first.job.options.id)
+    return [replace(first, job=job), *others]
+
+
+def with_later_ids(siblings: Sequence[Planned], step: int) -> tuple[Planned, ...]:
+    """Raise the ids that `with_ids` gave these jobs and their descendants by `step`. They still sort before new ids."""
 
     def raised(send: Send) -> Send:
         job_id = send.options.id and encode(JOB, parse(send.options.id).snowflake + step)
-        return replace(with_later_ids(send, step), options=replace(send.options, id=job_id))
+        return replace(send, options=replace(send.options, id=job_id), children=with_later_ids(send.children, step))
 
-    return replace(job, children=tuple(replace(child, job=raised(child.job)) for child in job.children))
+    return tuple(replace(sibling, job=raised(sibling.job)) for sibling in siblings)
 
 
 def _size(job: Send) -> int:

@@ -15,6 +15,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeAlias, cast
 
+from msgspec.structs import replace
+
 from echomq.app.client.backend import Connected
 from echomq.app.client.concurrent_sends import bulk_ranges
 from echomq.app.client.flow_sending import FlowSent, asend_flow, flow_plan, send_flow
@@ -143,7 +145,7 @@ class _Tries:
     """
 
     def __init__(self, mq: Connected, job: Send, minted: str) -> None:
-        self.id = job.options.id or minted
+        self.id = job.options.id or job.minted or minted
         """The id of the next try."""
         self._minted = minted
         """An id created just before `self.id` was first sent. The timestamp in it shows how long ago that was."""
@@ -203,12 +205,15 @@ class _Tries:
 
 
 class _Batch:
-    """Jobs sent in one round trip, each with a new id. As far as their options allow, they share bulk calls."""
+    """Jobs sent in one round trip, which share bulk calls as far as their options allow.
+
+    Each job gets a new id, unless they all have a `minted` one.
+    """
 
     def __init__(self, mq: Connected, sends: list[Send], payloads: list[bytes]) -> None:
         self._sends = sends
         self._minted = minter.mint_many(len(sends))
-        self._ids = self._minted.copy()
+        self._ids = [job.minted for job in sends] if sends[0].minted else self._minted.copy()
         self._answers: list[Answer] = [_ADMITTED] * len(sends)
         self._mq = mq
         self._payloads = payloads
@@ -356,7 +361,8 @@ def _send_batches(mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent
         return run_plan_blocking(batch.plan(), mq.run, partial(_run_many, mq))
 
     if mq.backend.eager is not None:
-        for (job,), (payload,) in chunks:
+        for (given,), (payload,) in chunks:
+            job = replace(given, options=replace(given.options, id=given.options.id or given.minted or None))
             admitted = send_flow(mq, [Planned(job, payload)])[1] if job.children else send(mq, job, payload)
             record(([job], [admitted.id], [admitted]))
         return

@@ -49,22 +49,27 @@ class _Stored(_Job, frozen=True):
 _decode_stored: Final = msgspec.json.Decoder(_Stored).decode
 
 
+def can_store(job: Send) -> bool:
+    """Return whether it doesn't matter in which order this job and others with its key arrive."""
+    return job.options.dedup is None or not job.options.dedup.replace
+
+
 def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
     """Serialize a job as text. `payload` has no expiry yet.
 
     Return (job, text). The returned job has an id, and a `result_ttl` of at least `REMEMBER_MS`.
     """
-    if job.options.dedup is not None and job.options.dedup.replace:
+    if not can_store(job):
         raise InvalidInputError(
             f"job {job.name!r} cannot use debounce(...) or replace=True in the outbox, which may send jobs in any "
             "order: remove that option"
         )
     if job.options.id is None:
         payload = with_token(payload)
-    if job.children and any_ordered([job]):
+    if job.children and not job.minted and any_ordered([job]):
         job = with_ids(job)
     # Drop `lane_by`, because `lane` has already been derived from it.
-    options = replace(job.options, id=job.options.id or mint(), queue=job.queue, lane_by=None)
+    options = replace(job.options, id=job.options.id or job.minted or mint(), queue=job.queue, lane_by=None)
     top = _stored(Planned(replace(job, options=options), payload))
     stored = _Stored(1, wall_clock_ms(), options=top.options, envelope=top.envelope, children=top.children)
     job = replace(job, options=options, result_ttl_ms=max(job.result_ttl_ms, REMEMBER_MS))

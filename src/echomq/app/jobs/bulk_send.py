@@ -7,7 +7,7 @@ from typing import Any, Final, TypeVar
 
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
-from echomq.app.client.planned import Send
+from echomq.app.client.planned import Planned, Send
 from echomq.app.client.sending import BATCH_BYTES, Chunk, Sent, asend_batches, batch_size, send_batches
 from echomq.app.jobs.flow_tree import CallOrFlow, Flow, as_one
 from echomq.app.jobs.job_function import Bound, handle_of, send_of
@@ -45,12 +45,16 @@ class EnqueueManyError(EchoMQError):
 def send_all(mq: Client, bounds: Iterable[CallOrFlow[R]]) -> list[Job[R]]:
     """See `EchoMQ.enqueue_many`."""
     bulk = BulkSend(mq, bounds)
+    if mq.internal_transactions and (holder := mq.internal_transactions.holder()):
+        return holder.jobs(bulk.planned())
     send_batches(mq, filter(None, bulk.chunks()), bulk.record)
     return bulk.result()
 
 
 async def asend_all(mq: Client, bounds: Iterable[CallOrFlow[R]]) -> list[Job[R]]:
     """See `EchoMQ.aenqueue_many`."""
+    if mq.internal_transactions and (held := await mq.internal_transactions.hold(send_all, mq, bounds)) is not None:
+        return held
     bulk = BulkSend(mq, bounds)
     await asend_batches(mq, bulk.chunks(), bulk.record)
     return bulk.result()
@@ -104,6 +108,13 @@ class BulkSend:
             return
         if sends:
             yield sends, payloads
+
+    def planned(self) -> Iterator[Planned]:
+        """Yield each job instead of chunks, and raise an exception from the iterable."""
+        for chunk in filter(None, self.chunks()):
+            yield from map(Planned, *chunk, strict=True)
+        if self._iteration_error is not None:
+            raise self._iteration_error
 
     def record(self, batch: Sent) -> None:
         """Collect the handles and errors of a chunk that the server has answered.

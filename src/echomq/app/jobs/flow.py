@@ -14,11 +14,10 @@ from typing import Any, Final, Generic, Self, TypeAlias, TypeVar, overload
 from msgspec import structs
 
 from echomq.app.client.client import Client
-from echomq.app.client.flow_sending import asend_flow, send_flow
 from echomq.app.client.job_handle import Job
 from echomq.app.client.send_options import Use
 from echomq.app.jobs.bulk_send import EnqueueManyError, asend_all, send_all
-from echomq.app.jobs.flow_tree import CallOrFlow, Flow, FlowJobs, checked_tops, handles_of, has_ordered_flow
+from echomq.app.jobs.flow_tree import CallOrFlow, Flow, FlowJobs, asend_tops, checked_tops, has_ordered_flow, send_tops
 from echomq.app.jobs.job_function import Bound, argument_text, call_text
 from echomq.app.payload.placeholders import TakesFrom
 from echomq.identity.errors import EchoMQError, InvalidInputError
@@ -53,8 +52,7 @@ class Group(Generic[R_co]):
         mq = self._mq()
         mq.warn_on_a_loop("enqueue")
         if any(map(_waits_for_other_member, self.members)):
-            tops = checked_tops(self.members)
-            return [handles.job for handles in handles_of(mq, tops, send_flow(mq, tops))]
+            return [handles.job for handles in send_tops(mq, checked_tops(self.members))]
         with _GroupSend(self.members) as sending:
             for at, member in sending.alone.items():
                 sending.handles[at] = member.enqueue().job
@@ -66,8 +64,7 @@ class Group(Generic[R_co]):
             return []
         mq = self._mq()
         if any(map(_waits_for_other_member, self.members)):
-            tops = checked_tops(self.members)
-            return [handles.job for handles in handles_of(mq, tops, await asend_flow(mq, tops))]
+            return [handles.job for handles in await asend_tops(mq, checked_tops(self.members))]
         with _GroupSend(self.members) as sending:
             for at, member in sending.alone.items():
                 sending.handles[at] = (await member.aenqueue()).job

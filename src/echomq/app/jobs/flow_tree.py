@@ -77,14 +77,14 @@ class Flow(Generic[R_co]):
         tops = checked_tops((self,))
         if not self.children and not self._shares_child:
             return FlowJobs(self.parent.enqueue(), ())
-        return handles_of(self.mq, tops, send_flow(self.mq, tops))[0]
+        return send_tops(self.mq, tops)[0]
 
     async def aenqueue(self) -> FlowJobs[R_co]:
         """Async version of `enqueue`."""
         tops = checked_tops((self,))
         if not self.children and not self._shares_child:
             return FlowJobs(await self.parent.aenqueue(), ())
-        return handles_of(self.mq, tops, await asend_flow(self.mq, tops))[0]
+        return (await asend_tops(self.mq, tops))[0]
 
     @property
     def mq(self) -> Client:
@@ -168,6 +168,20 @@ def checked_tops(tops: Sequence[Flow[Any]]) -> list[Planned]:
     for top in tops:
         top.check(tops[0].mq)
     return [planned(top) for top in tops]
+
+
+def send_tops(mq: Client, tops: Sequence[Planned]) -> list[FlowJobs[Any]]:
+    """Send the flow that `checked_tops` has returned, now or at the commit, and return its handles."""
+    if mq.internal_transactions and (holder := mq.internal_transactions.holder()):
+        return holder.flow(tops)
+    return handles_of(mq, tops, send_flow(mq, tops))
+
+
+async def asend_tops(mq: Client, tops: Sequence[Planned]) -> list[FlowJobs[Any]]:
+    """Async version of `send_tops`."""
+    if mq.internal_transactions and (held := await mq.internal_transactions.hold(send_tops, mq, tops)):
+        return held
+    return handles_of(mq, tops, await asend_flow(mq, tops))
 
 
 def handles_of(mq: Client, tops: Sequence[Planned], sent: FlowSent) -> list[FlowJobs[Any]]:

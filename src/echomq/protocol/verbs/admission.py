@@ -17,13 +17,14 @@ from echomq.protocol.errors import EchoMQError, InvalidInputError, ServerError, 
 from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys, keys_for_adding
 from echomq.protocol.limits import MAX_KEY, MAX_NAME, MAX_OWN_ID, within
-from echomq.protocol.replies import Admission, as_bytes, as_int, as_list, as_text, unexpected
+from echomq.protocol.replies import Admission, as_bytes, as_int, as_list, as_text, ignored, unexpected
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job, group_of, integer, moment, new_name, payload_of, priority_of
 
 __all__ = ["Admitted", "Debounce", "Dedup", "Throttle", "admit", "admit_fresh"]
 
 _ADMIT = script("admit")
+_CHECK_SEND = script("check_send")
 _FIND = script("find_own_id")
 _ADMIT_MANY = script("admit_many")
 
@@ -170,6 +171,11 @@ def admit_with(queue: str, job_id: str, payload: bytes | str, options: Options) 
     names = (keys_for_adding(queue).job(check_job(job_id)),)
     args: tuple[Arg, ...] = (job_id, payload_of(payload), *chain.from_iterable(options.items()))
     return Call("admit", names, args, decode, _ADMIT, subject=job_id)
+
+
+def check_send(queue: str) -> Call[None]:
+    """Change nothing, but fail as sending a job to this queue would, for example if the server is full."""
+    return Call("check send", (keys_for_adding(queue).pending,), (), ignored, _CHECK_SEND, subject=queue)
 
 
 def with_lane_rule(call: Call[Admitted], rule: str) -> Call[Admitted]:

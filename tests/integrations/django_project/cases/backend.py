@@ -27,7 +27,7 @@ from shop.framework import PACKAGES, exceptions, signals, task
 import echomq.django
 from cases.base import Committing, refreshed
 from echomq import EchoMQ, JobCancelled, JobFailed, mint
-from echomq.django import drain, mq
+from echomq.django import at_once, drain, mq
 from echomq.errors import ResultError
 
 
@@ -41,14 +41,15 @@ def undecorated(): ...
 
 
 def sent_by_another_program(name):
-    sender = EchoMQ(os.environ["SERVER"])
+    sender = EchoMQ()
+    sender.use_server(os.environ["SERVER"])
     with closing(sender):
         return mq.handle(sender.remote(name, queue=mq.queue_name("default")).enqueue().id)
 
 
 class Results(Committing):
-    def test_echomq_django_exports_only_backend_drain_and_mq(self):
-        assert echomq.django.__all__ == ["Backend", "drain", "mq"]
+    def test_echomq_django_exports_only_its_four_names(self):
+        assert echomq.django.__all__ == ["Backend", "at_once", "drain", "mq"]
         assert not hasattr(echomq.django, "misspelt")
 
     def test_task_result_goes_from_ready_to_successful_with_value_and_times(self):
@@ -504,7 +505,8 @@ class Commit(Committing):
     def test_task_whose_id_is_taken_before_the_commit_gets_another_id(self):
         with self.assertLogs("echomq", "WARNING") as logs, transaction.atomic():
             result = tasks.echo.enqueue("mine")
-            other = mq.jobs[tasks.echo.module_path].options(id=result.id).enqueue("other")
+            with at_once():
+                other = mq.jobs[tasks.echo.module_path].options(id=result.id).enqueue("other")
         drain()
         assert (refreshed(result).return_value, sorted(tasks.ran)) == (["mine", None], ["mine", "other"])
         assert f"sent as {result.id}, because another job had taken its id {other.id}" in logs.output[-1]
@@ -517,14 +519,6 @@ class Commit(Committing):
                 async_to_sync(tasks.echo.aenqueue)("undone")
                 transaction.set_rollback(True)
         assert [each.args for each in mq.enqueued()] == [("kept",)]
-
-    def test_plain_jobs_and_tasks_without_enqueue_on_commit_are_sent_immediately(self):
-        with with_options(enqueue_on_commit=False), transaction.atomic():
-            tasks.echo.enqueue(1)
-            assert len(mq.enqueued()) == 1
-        with transaction.atomic():
-            tasks.query.enqueue()
-            assert len(mq.enqueued()) == 2
 
     def test_without_autocommit_a_task_is_sent_at_once_with_one_warning(self):
         transaction.set_autocommit(False)

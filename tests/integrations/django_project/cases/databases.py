@@ -1,8 +1,9 @@
-"""With two databases, a task is sent once every open atomic block has committed."""
+"""With two databases, a task or a job is sent once every open atomic block has committed."""
 
 from contextlib import contextmanager, suppress
-from itertools import permutations
+from itertools import permutations, product
 
+import pytest
 from django.conf import settings
 from django.db import connection, transaction
 from django.test import override_settings
@@ -10,7 +11,10 @@ from django.test.utils import CaptureQueriesContext
 from shop import tasks
 
 from cases.base import Committing, InTransaction, refreshed
+from echomq import InvalidInputError
 from echomq.django import drain, mq
+
+SENDERS = (tasks.echo, mq.jobs[tasks.echo.module_path])
 
 
 def with_options(**options):
@@ -32,20 +36,20 @@ def sent_ids():
 class Committed(Committing):
     databases = frozenset({"default", "other"})
 
-    def test_task_is_sent_once_after_the_last_commit(self):
-        for outer, inner in permutations(self.databases):
+    def test_task_or_job_is_sent_once_after_the_last_commit(self):
+        for (outer, inner), echo in product(permutations(self.databases), SENDERS):
             with with_options(outbox=False), transaction.atomic(outer):
                 with transaction.atomic(inner):
-                    result = tasks.echo.enqueue(1)
+                    result = echo.enqueue(1)
                 assert result.id not in sent_ids()
             assert sent_ids().count(result.id) == 1
 
-    def test_rollback_of_either_block_drops_the_task(self):
-        for first, second in permutations(self.databases):
+    def test_rollback_of_either_block_drops_the_task_or_job(self):
+        for (first, second), echo in product(permutations(self.databases), SENDERS):
             with with_options(outbox=False), rolled_back(first), transaction.atomic(second):
-                tasks.echo.enqueue(1)
+                echo.enqueue(1)
             with with_options(outbox=False), transaction.atomic(first), rolled_back(second):
-                tasks.echo.enqueue(2)
+                echo.enqueue(2)
         assert sent_ids() == []
 
     def test_outbox_stores_a_task_only_after_the_commit_of_another_database(self):
@@ -65,6 +69,15 @@ class Committed(Committing):
                 cursor.execute("SELECT id FROM echomq_outbox")
                 assert cursor.fetchall() == [(result.id,)]
         assert (sent_ids(), result.enqueued_at is None) == ([result.id], False)
+
+    def test_job_in_a_block_of_another_database_alone_is_stored_after_its_commit_and_keeps_no_order(self):
+        ordered = mq.job(name="ordered", lane="17", lane_ordered=True)(lambda: None)
+        with CaptureQueriesContext(connection) as queries, transaction.atomic("other"):
+            job = SENDERS[1].enqueue(1)
+            with pytest.raises(InvalidInputError, match="default database"):
+                ordered.enqueue()
+            assert len(queries) == 0
+        assert (queries[0]["sql"].startswith("INSERT INTO echomq_outbox"), sent_ids()) == (True, [job.id])
 
     def test_task_without_enqueue_on_commit_waits_for_no_database(self):
         with with_options(outbox=False, enqueue_on_commit=False), transaction.atomic("other"):

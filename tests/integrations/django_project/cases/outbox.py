@@ -16,7 +16,7 @@ from shop import tasks
 
 from cases.base import Committing, InTransaction, refreshed
 from echomq import InvalidInputError, Worker, chain, mint, previous
-from echomq.django import _outbox, drain, mq, outbox
+from echomq.django import _outbox, at_once, drain, mq, outbox
 from echomq.django.models import OnceKey, OutboxRow
 from echomq.helpers.once import Once
 from echomq.identity.minter import Minter
@@ -80,7 +80,8 @@ class WithCommits(Committing):
     def test_result_gets_the_new_id_of_a_task_whose_id_was_taken(self):
         with transaction.atomic():
             result = tasks.echo.enqueue("mine")
-            note.options(id=result.id).enqueue("other")
+            with at_once():
+                note.options(id=result.id).enqueue("other")
         drain()
         assert refreshed(result).return_value == ["mine", None]
 

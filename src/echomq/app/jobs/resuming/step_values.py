@@ -18,6 +18,7 @@ from typing import Any, Final, TypeVar, Union, cast, get_args, get_origin
 from uuid import UUID
 
 from echomq.app.client.client import Client
+from echomq.app.client.held_job import HeldJob
 from echomq.app.client.job_handle import Job, JobOfFunction
 from echomq.app.errors import SerializationError
 from echomq.app.jobs.resuming import step_mocks
@@ -71,7 +72,7 @@ class StepValue(MemoValue):
     def stored(self, value: object) -> tuple[bytes, Any]:
         kind: type = type(value)
         name = _NAMES.get(kind)
-        if kind in (Job, JobOfFunction) and (job := cast("Job[object]", value)).mq is self._mq:
+        if kind in (Job, JobOfFunction, HeldJob) and (job := cast("Job[object]", value)).mq is self._mq:
             name, value = _HANDLE_TYPE_NAME, (job.id, job.name, job.queue, job.duplicate, job.keeps_result)
         elif (named := _framework_type(kind)) is not None:
             name, value = named.name, named.write(value)

@@ -11,7 +11,13 @@ from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
 
-from echomq.app.jobs.resuming.transactions import Transaction, WatchedSession, count_commit_work, django_connections
+from echomq.app.jobs.resuming.transactions import (
+    Transaction,
+    WatchedSession,
+    count_commit_work,
+    django_connections,
+    is_of_test_case,
+)
 
 _GAP: Final = r"(?:\s|--[^\n]*|/\*.*?\*/)*+"
 WRITE: Final = re.compile(
@@ -27,15 +33,20 @@ written_by_step: Final = ContextVar[set[Transaction] | None]("echomq written by 
 _callers_blocks: Final = ContextVar[Mapping[Any, int]]("echomq caller's blocks")
 """In eager mode or a drain, how many of each Django connection's atomic blocks are the caller's, and not the job's."""
 
+sends_at_once: Final = ContextVar("echomq sends at once", default=False)
+"""True inside `echomq.django.at_once()`, where a send is not left for the commit."""
+
 
 @contextmanager
 def in_callers_blocks(connections: Iterable[Any]) -> Generator[None]:
-    """Let the jobs that start in this block ignore the open atomic blocks, which they wouldn't have in a worker."""
-    token = _callers_blocks.set({db: len(db.atomic_blocks) for db in connections})
-    try:
+    """Let the jobs that start in this block ignore the caller's atomic blocks and `at_once()`, as in a worker."""
+    with _callers_blocks.set({db: len(db.atomic_blocks) for db in connections}), sends_at_once.set(False):
         yield
-    finally:
-        _callers_blocks.reset(token)
+
+
+def blocks_of_others(db: Any) -> int:
+    """Count the outer atomic blocks of a Django connection that belong to a `TestCase` or to this job's caller."""
+    return max(_callers_blocks.get({}).get(db, 0), sum(map(is_of_test_case, db.atomic_blocks)))
 
 
 @contextmanager
@@ -43,7 +54,7 @@ def committing(sessions: Sequence[WatchedSession], refuse: Callable[[], object])
     """Call `refuse` if the block writes in a transaction and leaves it open.
 
     A block can't commit one of Django's atomic blocks around it, so there it is called before the statement runs. Work
-    for `on_commit`, such as sending a task, counts as a write.
+    for `on_commit`, such as a send, counts as a write.
     """
     callers = _callers_blocks.get(None)
 
