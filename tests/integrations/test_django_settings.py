@@ -53,6 +53,17 @@ def test_error_mail_and_debug_page_show_the_server_without_its_password(options:
 
 
 @pytest.mark.slow
+def test_debug_page_does_not_show_a_password_that_the_server_has_refused(start_server) -> None:
+    server = start_server()
+    with server.client() as client:
+        client.execute("ACL", "SETUSER", "ann", "on", ">another", "+@all")
+    done = python("-c", REPORT, OPTIONS=f"dict(url='unix://ann:top secret@{server.socket_path}')")
+    assert done.returncode == 0, done.stderr
+    assert "WRONGPASS" in done.stdout
+    assert "top secret" not in done.stdout
+
+
+@pytest.mark.slow
 def test_mask_is_checked_although_its_annotations_cannot_be_evaluated() -> None:
     text = """
         from django.core.exceptions import ImproperlyConfigured
