@@ -333,6 +333,36 @@ def test_failed_run_keeps_its_schema_until_its_running_call_has_returned(run, jo
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "job",
+    [
+        "@mq.job\nasync def work(_: int): await fail()",
+        "@mq.batch(size=1, queue=os.environ['QUEUE'])\nasync def work(_): raise LookupError",
+    ],
+    ids=["job with a running call", "job of a batch"],
+)
+def test_error_hook_does_not_wait_if_the_run_has_no_connection(run, job):
+    program = f"""
+hook_has_run, calls = threading.Event(), []
+
+@mq.middleware
+class Audit:
+    def error(self, job, error):
+        seen.append([type(error).__name__, any(call.done() for call in calls)])
+        hook_has_run.set()
+
+async def fail():
+    calls.append(asyncio.create_task(sync_to_async(hook_has_run.wait)(20)))
+    await asyncio.sleep(0)
+    raise LookupError
+
+{job}
+show(results(work.s(0)), *seen)
+"""
+    assert run(program) == [["dead"], ["LookupError", False]]
+
+
+@pytest.mark.slow
 def test_interrupted_hook_keeps_its_connection_and_closes_it(run):
     program = """
 from support.servers import wait_until
