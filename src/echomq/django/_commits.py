@@ -25,6 +25,7 @@ from echomq.app.jobs.resuming.transactions import is_of_test_case, note_send_in_
 from echomq.django._app import ALIAS, ENTRY, OPTIONS, mq
 from echomq.django._holder import Holder
 from echomq.django._settings import Options, misconfigured, options_of
+from echomq.worker.execution.django_run_connections import current_run
 
 __all__ = ["at_once", "current_options", "holder_of_task", "mq"]
 
@@ -58,10 +59,15 @@ class _Transactions:
         return None
 
     async def hold[T](self, send: Callable[..., T], *args: object) -> T | None:
-        # A coroutine is inside an atomic block only if `async_to_sync` runs it, as for an async receiver of a signal.
-        if _executors.get(None) is None or getattr(AsyncToSync.executors, "current", None) is None:
+        # A coroutine can't open an atomic block. But it may be called from one by `async_to_sync`, as an async receiver
+        # of a signal is, or be a job whose plain dependency has opened one.
+        if _executors.get(None) is not None and getattr(AsyncToSync.executors, "current", None) is not None:
+            candidates = list(_connected)
+        elif (run := current_run.get()) is not None:
+            candidates = list(vars(run.objects).values())
+        else:
             return None
-        if not any(db.in_atomic_block for db in _connected):  # asking the calling thread takes longer than a send
+        if not any(db.in_atomic_block for db in candidates):  # asking the block's thread takes longer than a send
             return None
         holder = None
         with suppress(RuntimeError):  # this task has outlived the call of `async_to_sync`
@@ -71,7 +77,7 @@ class _Transactions:
 
 def _holder_of_job() -> Holder | None:
     in_blocks, options = _in_blocks(), current_options()
-    if not in_blocks or not options.enqueue_on_commit or sends_at_once.get():
+    if not options.enqueue_on_commit or sends_at_once.get():
         return None
     if not all(db.commit_on_exit for db in in_blocks):
         _warn_once_of_manual_commits()

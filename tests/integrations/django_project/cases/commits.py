@@ -18,7 +18,7 @@ from shop.framework import signals, task
 
 from cases.base import Committing, InTransaction, refreshed
 from cases.databases import with_options
-from echomq import EchoMQ, InvalidInputError, Signal, Worker, chain, current_job, group, mint
+from echomq import Depends, EchoMQ, InvalidInputError, Signal, Worker, chain, current_job, group, mint
 from echomq.django import at_once, drain, mq
 from echomq.django.models import OutboxRow
 from echomq.wire.resp import raw
@@ -79,6 +79,17 @@ async def asends_and_rolls_back() -> None:
 
     await sync_to_async(work)()
     await (await note.aenqueue("outside")).acancel()
+
+
+def in_a_block():
+    with transaction.atomic():
+        yield
+
+
+@mq.job(max_attempts=1)
+async def asends_in_its_dependencys_block(text: str, _: None = Depends(in_a_block)) -> None:
+    await note.aenqueue(text)
+    assert text == "kept"
 
 
 @mq.job(backoff=0, max_attempts=2)
@@ -344,8 +355,9 @@ class Committed(Refusals, Committing):
 
     def test_sends_follow_the_blocks_of_a_job_in_a_worker(self):
         jobs = [sends_and_rolls_back.enqueue(), asends_and_rolls_back.enqueue()]
+        asends_in_its_dependencys_block.enqueue("undone"), asends_in_its_dependencys_block.enqueue("kept")
         Worker(mq, burst=True, concurrency=1).run()
-        assert ([job.get(0) for job in jobs], [text for text in ran if text != "outside"]) == ([None, None], ["kept"])
+        assert ([job.get(0) for job in jobs], [text for text in ran if text != "outside"]) == ([None] * 2, ["kept"] * 2)
 
     def test_transaction_checks_each_queue_once(self):
         def checks():
@@ -393,11 +405,11 @@ class Committed(Refusals, Committing):
 
         async def outlived():
             began = asyncio.Event()
-            waiting = await asyncio.to_thread(in_a_block, asyncio.get_running_loop(), began)
+            waiting = await asyncio.to_thread(start_later, asyncio.get_running_loop(), began)
             began.set()
             return await asyncio.wrap_future(waiting)
 
-        def in_a_block(loop, began):
+        def start_later(loop, began):
             async def start():
                 return asyncio.run_coroutine_threadsafe(later(began), loop)
 

@@ -4,6 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from datetime import timedelta
+from unittest import mock
 
 import pytest
 from django.contrib.auth.models import Group
@@ -84,6 +85,18 @@ class WithCommits(Committing):
                 note.options(id=result.id).enqueue("other")
         drain()
         assert refreshed(result).return_value == ["mine", None]
+
+    def test_handles_are_right_if_a_worker_sends_their_rows_first(self):
+        def load_after_a_sweep(rows):
+            sweep.stop()
+            outbox.flush()
+            return _outbox._relay._load(rows)
+
+        sweep = mock.patch.object(_outbox._relay, "_load", load_after_a_sweep)
+        sweep.start()
+        with transaction.atomic():
+            jobs = mq.enqueue_many(note.options(own_id=str(number % 101)).s("a") for number in range(102))
+        assert ([job.duplicate for job in jobs], jobs[-1].id) == ([False] * 101 + [True], jobs[0].id)
 
     def test_jobs_are_sent_only_after_their_transaction_commits(self):
         heard = self.heard()
