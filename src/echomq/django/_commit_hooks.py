@@ -34,6 +34,8 @@ class Held(msgspec.Struct, eq=False):
     """Sends this job together with its neighbours that have the same sender. It raises, or sets their `error`."""
     tops: Sequence[Planned]
     """The job, or the last jobs of the flow."""
+    id: str
+    """The id that the first of `tops` is to try. The other jobs of a flow have theirs in their options."""
     handles: Sequence[Job[Any]]
     before_send: Listener | None = None
     after_send: Listener | None = None

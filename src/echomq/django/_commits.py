@@ -53,7 +53,8 @@ class _Transactions:
 
     def holder(self) -> Holder | None:
         # Look the storage up each time, because an async run has its own (`django_run_connections.py`).
-        for db in vars(_handler._connections._storage).values():  # noqa: SLF001
+        storage: object = _handler._connections._storage  # noqa: SLF001
+        for db in vars(storage).values():
             if getattr(db, "in_atomic_block", True):  # the connections of an event loop are inside another object
                 return _holder_of_job()
         return None

@@ -6,12 +6,12 @@ and `_commit_hooks.py` calls the senders below after the commit.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
 from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS
 from django.db.backends.base.base import BaseDatabaseWrapper
-from msgspec.structs import replace
 
 from echomq.app.client.concurrent_sends import bulk_ranges
 from echomq.app.client.flow_sending import check_flow, send_flow
@@ -27,7 +27,7 @@ from echomq.django import _outbox
 from echomq.django._app import mq
 from echomq.django._commit_hooks import Held, Listener, Sender, checked_queues, send_after
 from echomq.identity.errors import EchoMQError, InvalidInputError
-from echomq.identity.minter import mint
+from echomq.identity.minter import mint, minter
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs.admission import Admitted, admit_with, check_send
 
@@ -64,22 +64,19 @@ class Holder:
         given = list(jobs)
         kinds = {planned.job: planned for planned in given}  # the calls of a bulk send mostly share one `Send`
         senders = {job: self._sender_of([planned], _send_jobs) for job, planned in kinds.items()}
-        held: list[Held] = []
-        for planned in given:
-            job = planned.job
-            tops = (
-                with_minted_ids([planned]) if job.children else [Planned(replace(job, minted=mint()), planned.payload)]
-            )
-            held.append(Held(senders[job], tops, [self._handle(tops[0].job)], before_send, after_send))
+        held = [
+            Held(senders[planned.job], tops, job_id, (self._handle(planned.job, job_id),), before_send, after_send)
+            for planned, (tops, job_id) in zip(given, _with_ids(given), strict=True)
+        ]
         self._hold(held)
         return [job.handles[0] for job in held]
 
     def flow(self, tops: Sequence[Planned]) -> list[FlowJobs[Any]]:
         """Hold one flow, and return the handles of each of its last jobs."""
         sender = self._sender_of(tops, _send_flows)
-        tops = with_minted_ids(tops)
-        flows = [self._handles(top.job) for top in tops]
-        self._hold([Held(sender, tops, [handle for flow in flows for handle in flow])])
+        numbered, job_id = with_minted_ids(tops)
+        flows = [self._handles(top.job, with_id.job, job_id) for top, with_id in zip(tops, numbered, strict=True)]
+        self._hold([Held(sender, numbered, job_id, [handle for flow in flows for handle in flow])])
         return flows
 
     def _sender_of(self, tops: Sequence[Planned], from_memory: Sender) -> Sender:
@@ -111,18 +108,15 @@ class Holder:
                 mq.run(check_send(queue))
             self._checked.add(queue)
 
-    def _handle(self, job: Send) -> HeldJob:
+    def _handle(self, job: Send, job_id: str) -> HeldJob:
         options = job.options
-        undecided: tuple[str, ...] = ()
-        if options.dedup or options.own_id:
-            undecided = ("id", "duplicate")
-        elif options.id and job.minted:  # without `minted`, it is a child whose id we have chosen
-            undecided = ("duplicate",)
-        job_id, keeps_result = options.id or job.minted, job.result_ttl_ms > 0
-        return HeldJob(job_id, job.name, job.queue, False, mq, keeps_result, self._open_blocks, undecided)
+        undecided = ("id", "duplicate") if options.dedup or options.own_id else ("duplicate",) if options.id else ()
+        return HeldJob(job_id, job.name, job.queue, False, mq, job.result_ttl_ms > 0, self._open_blocks, undecided)
 
-    def _handles(self, job: Send) -> FlowJobs[Any]:
-        return FlowJobs(self._handle(job), tuple(self._handles(child.job) for child in job.children))
+    def _handles(self, given: Send, numbered: Send, job_id: str = "") -> FlowJobs[Any]:
+        pairs = zip(given.children, numbered.children, strict=True)
+        children = tuple(self._handles(child.job, with_id.job) for child, with_id in pairs)
+        return FlowJobs(self._handle(given, numbered.options.id or job_id), children)
 
     def _hold(self, jobs: list[Held]) -> None:
         # A row of the outbox commits with the default database, whatever the others do.
@@ -130,6 +124,17 @@ class Holder:
             _outbox.hold(rows, self._open_blocks.clear)
         if others := [job for job in jobs if job.sender is not _outbox.send_rows]:
             send_after(self._awaited, others, self._open_blocks.clear, self._checked)
+
+
+def _with_ids(jobs: Sequence[Planned]) -> Iterator[tuple[Sequence[Planned], str]]:
+    """Like `with_minted_ids` for each job. The ids ascend in this order, which an ordered lane then keeps."""
+    for is_flow, run in groupby(jobs, lambda planned: bool(planned.job.children)):
+        alike = list(run)
+        if is_flow:
+            yield from (with_minted_ids([planned]) for planned in alike)
+        else:
+            for planned, minted in zip(alike, minter.mint_many(len(alike)), strict=True):
+                yield (planned,), planned.job.options.id or minted
 
 
 def _has_default(databases: Iterable[BaseDatabaseWrapper]) -> bool:
@@ -141,22 +146,23 @@ def _send_jobs(jobs: Sequence[Held]) -> None:
     unanswered = iter(jobs)
 
     def record(batch: Sent) -> None:
-        for sent, job_id, answer in zip(*batch, strict=True):
+        for _, job_id, answer in zip(*batch, strict=True):
             held = next(unanswered)
             if isinstance(answer, EchoMQError):
                 held.error = answer
             elif isinstance(answer, Admitted):
                 held.handles[0].internal_sent_as(answer.id, is_duplicate=answer.verdict is Admission.DUPLICATE)
-            elif job_id != sent.minted:
+            elif job_id != held.id:
                 held.handles[0].internal_sent_as(job_id, is_duplicate=False)
 
-    send_batches(mq, ((sends[start:end], payloads[start:end]) for start, end in bulk_ranges(payloads)), record)
+    chunks = ((sends[start:end], payloads[start:end]) for start, end in bulk_ranges(payloads))
+    send_batches(mq, chunks, record, (job.id for job in jobs))
 
 
 def _send_flows(flows: Sequence[Held]) -> None:
     for held in flows:
         try:
-            sent = handles_of(mq, held.tops, send_flow(mq, held.tops))
+            sent = handles_of(mq, held.tops, send_flow(mq, held.tops, held.id))
         except EchoMQError as error:
             held.error = error
             continue

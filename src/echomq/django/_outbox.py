@@ -18,7 +18,6 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.connection import ConnectionProxy
 
 from echomq.app.client.job_handle import Job
-from echomq.app.client.planned import Planned
 from echomq.app.jobs.flow_tree import CallOrFlow, as_one
 from echomq.app.time_arguments import Seconds
 from echomq.django._app import ALIAS, OPTIONS, mq
@@ -105,9 +104,11 @@ def add(connection: BaseDatabaseWrapper, call: CallOrFlow[R]) -> Job[R]:
     if db.alias != DEFAULT_DB_ALIAS:
         raise InvalidInputError(f"the outbox must use the default database, which workers read, not {db.alias!r}")
     planned = as_one("outbox", call, mq)
-    (job,) = _store(db, [planned])
+    row = _relay.row_of(planned)
+    _store(db, [row])
+    job = row[0]
     # Unlike that of a waiting send, this handle refuses nothing, and never stands for another job.
-    _send_at_commit(db, [Held(send_rows, [planned], [job])])
+    _send_at_commit(db, [Held(send_rows, [planned], job.id, [job])])
     return job
 
 
@@ -115,7 +116,7 @@ def hold(jobs: Sequence[Held], on_commit: Callable[[], None] = lambda: None) -> 
     """Like `add`, for the jobs of a send that waits for the commit. They already have their ids and handles."""
     _check_is_on()
     db = connections[DEFAULT_DB_ALIAS]
-    _store(db, [job.tops[0] for job in jobs])
+    _store(db, [_relay.row_of(job.tops[0], job.id) for job in jobs])
     _send_at_commit(db, jobs, on_commit)
 
 
@@ -126,7 +127,7 @@ def send_rows(jobs: Sequence[Held]) -> None:
 
 def store_and_send(jobs: Sequence[Held]) -> None:
     """Send jobs by way of the outbox, while the default database is in no atomic block."""
-    hold([Held(send_rows, job.tops, job.handles) for job in jobs])
+    hold([Held(send_rows, job.tops, job.id, job.handles) for job in jobs])
 
 
 def _send_at_commit(
@@ -195,13 +196,11 @@ def _check_is_on() -> None:
         )
 
 
-def _store(db: BaseDatabaseWrapper, jobs: Sequence[Planned]) -> list[Job[Any]]:
-    """Insert a row for each job, many with each statement, and return their handles."""
-    rows = [_relay.row_of(job) for job in jobs]
+def _store(db: BaseDatabaseWrapper, rows: Sequence[tuple[Job[Any], str, bool]]) -> None:
+    """Insert the rows that `Relay.row_of` has made, many with each statement."""
     for is_new, alike in groupby(rows, lambda row: row[2]):
         for page in batched(alike, _ROWS_PER_INSERT, strict=False):
             _insert(db, [(job.id, text) for job, text, _ in page], "" if is_new else _IF_NEW)
-    return [job for job, _, _ in rows]
 
 
 def _insert(db: BaseDatabaseWrapper, rows: Sequence[tuple[str, str]], on_conflict: str) -> None:

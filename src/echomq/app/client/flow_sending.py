@@ -42,13 +42,16 @@ The reply has the id of the flow's last job, or of an existing job with the same
 
 
 @uninterrupted
-def send_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
-    """Enqueue one flow, given as its last job or as the members of the group that it ends with."""
+def send_flow(mq: Connected, tops: Sequence[Planned], minted: str = "") -> FlowSent:
+    """Enqueue one flow, given as its last job or as the members of the group that it ends with.
+
+    If the handle of the first of those exists already, `minted` is its id.
+    """
     if (eager := mq.backend.eager) is not None:
-        nodes = _Numbering(tops, tops[0].job.minted, 0).nodes
+        nodes = _Numbering(tops, minted, 0).nodes
         return nodes, unless_conflict(mq, tops[0].job, eager.internal_admit_flow(tops, nodes))
     with WatchedSend(mq, (top.job for top in tops)):
-        nodes, admitted = mq.run(flow_plan(mq.backend, tops, tops[0].job.minted))
+        nodes, admitted = mq.run(flow_plan(mq.backend, tops, minted))
         return nodes, unless_conflict(mq, tops[0].job, admitted)
 
 

@@ -26,7 +26,7 @@ class HeldJob(Job[Any], frozen=True, eq=False):
         return object.__getattribute__(self, name)
 
     def __repr__(self) -> str:
-        return f"<job {self.name} in {self.queue}, which waits for a commit>" if self._waits() else Job.__repr__(self)
+        return f"<job {self.name} in {self.queue}, which waits for a commit>" if self._waits() else super().__repr__()
 
     def internal_check_sent(self, consequence: str = "you cannot wait for it, read its stream or change it") -> None:
         """Raise `InvalidInputError` if the job still waits."""

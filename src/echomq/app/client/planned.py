@@ -20,8 +20,6 @@ class Send(msgspec.Struct, frozen=True, eq=False, gc=False):
     result_ttl_ms: int
     children: tuple[Planned, ...] = ()
     """The jobs that this job waits for, if it is in a flow."""
-    minted: str = ""
-    """The id that the job's handle already has, if the job has waited for a commit. If it is taken, another is used."""
 
 
 class Planned(msgspec.Struct, frozen=True, eq=False, gc=False):

@@ -70,11 +70,14 @@ def with_ids(job: Send) -> Send:
     return numbered(job, next(ids))
 
 
-def with_minted_ids(tops: Sequence[Planned]) -> list[Planned]:
-    """Like `with_ids`, for all the last jobs of a flow. The first one's id is `minted`, so a send may replace it."""
+def with_minted_ids(tops: Sequence[Planned]) -> tuple[list[Planned], str]:
+    """Like `with_ids`, for all the last jobs of a flow.
+
+    The first one's id is returned separately, because in its options it would count as the sender's own choice.
+    """
     first, *others = with_ids(replace(tops[0].job, children=tuple(tops))).children
-    job = replace(first.job, options=tops[0].job.options, minted=first.job.options.id)
-    return [replace(first, job=job), *others]
+    job = replace(first.job, options=tops[0].job.options)
+    return [replace(first, job=job), *others], first.job.options.id or ""
 
 
 def with_later_ids(siblings: Sequence[Planned], step: int) -> tuple[Planned, ...]:

@@ -13,6 +13,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import Any, Final, TypeAlias, cast
 
 from msgspec.structs import replace
@@ -89,7 +90,7 @@ def send(mq: Connected, job: Send, payload: bytes, in_watch: bool = False) -> Ad
             answer = error
         admitted = Admitted(answer, job_id) if answer is _ADMITTED else accepted(answer, job_id)
         if admitted is None:
-            tries = tries or _Tries(mq, job, minted)
+            tries = tries or _Tries(mq, job, minted, job_id)
             admitted, job_id = tries.outcome_or_raise(answer), tries.id
     if (mq.events or is_observed()) and (publication := announce_added(queue, admitted, events=mq.events)):
         with suppress(EchoMQError):  # the job is enqueued even if publishing fails
@@ -122,7 +123,7 @@ async def asend(mq: Connected, job: Send, payload: bytes, in_watch: bool = False
             answer = error
         admitted = Admitted(answer, job_id) if answer is _ADMITTED else accepted(answer, job_id)
         if admitted is None:
-            tries = tries or _Tries(mq, job, minted)
+            tries = tries or _Tries(mq, job, minted, job_id)
             admitted, job_id = tries.outcome_or_raise(answer), tries.id
     if (mq.events or is_observed()) and (publication := announce_added(queue, admitted, events=mq.events)):
         with suppress(EchoMQError):
@@ -144,8 +145,8 @@ class _Tries:
     first try never creates a second job.
     """
 
-    def __init__(self, mq: Connected, job: Send, minted: str) -> None:
-        self.id = job.options.id or job.minted or minted
+    def __init__(self, mq: Connected, job: Send, minted: str, job_id: str) -> None:
+        self.id = job_id
         """The id of the next try."""
         self._minted = minted
         """An id created just before `self.id` was first sent. The timestamp in it shows how long ago that was."""
@@ -205,15 +206,14 @@ class _Tries:
 
 
 class _Batch:
-    """Jobs sent in one round trip, which share bulk calls as far as their options allow.
+    """Jobs sent in one round trip, each with a new id. As far as their options allow, they share bulk calls."""
 
-    Each job gets a new id, unless they all have a `minted` one.
-    """
-
-    def __init__(self, mq: Connected, sends: list[Send], payloads: list[bytes]) -> None:
+    def __init__(
+        self, mq: Connected, sends: list[Send], payloads: list[bytes], ids: Iterator[str] | None = None
+    ) -> None:
         self._sends = sends
         self._minted = minter.mint_many(len(sends))
-        self._ids = [job.minted for job in sends] if sends[0].minted else self._minted.copy()
+        self._ids = self._minted.copy() if ids is None else list(islice(ids, len(sends)))
         self._answers: list[Answer] = [_ADMITTED] * len(sends)
         self._mq = mq
         self._payloads = payloads
@@ -291,7 +291,8 @@ class _Batch:
             for at, answer in self._by_job(replies):
                 outcome: Answer | None = answer if answer is _SCHEDULED else accepted(answer, self._ids[at])
                 if outcome is None:
-                    job_tries = tries[at] = tries.get(at) or _Tries(self._mq, self._sends[at], self._minted[at])
+                    job_tries = tries.get(at) or _Tries(self._mq, self._sends[at], self._minted[at], self._ids[at])
+                    tries[at] = job_tries
                     outcome, self._ids[at] = job_tries.outcome(answer), job_tries.id
                 if outcome is None:
                     again.append(at)
@@ -345,16 +346,21 @@ def batch_size(mq: Connected) -> int:
     return BATCH_SIZE if mq.backend.eager is None else 1
 
 
-def send_batches(mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent], None]) -> None:
+def send_batches(
+    mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent], None], ids: Iterator[str] | None = None
+) -> None:
     """Send each chunk of jobs as a batch, and pass the outcome to `record`.
 
-    The next batch is prepared while the previous one is being sent.
+    The next batch is prepared while the previous one is being sent. If the jobs' handles exist already, `ids` has the
+    id that each job is to try first.
     """
     with WatchedSend(mq) as watch:
-        _send_batches(mq, map(watch.reads, chunks), partial(watch.records, record))
+        _send_batches(mq, map(watch.reads, chunks), partial(watch.records, record), ids)
 
 
-def _send_batches(mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent], None]) -> None:
+def _send_batches(
+    mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent], None], ids: Iterator[str] | None
+) -> None:
     from concurrent.futures import ThreadPoolExecutor
 
     def run(batch: _Batch) -> Sent:
@@ -362,12 +368,12 @@ def _send_batches(mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent
 
     if mq.backend.eager is not None:
         for (given,), (payload,) in chunks:
-            job = replace(given, options=replace(given.options, id=given.options.id or given.minted or None))
+            job = given if ids is None else replace(given, options=replace(given.options, id=next(ids)))
             admitted = send_flow(mq, [Planned(job, payload)])[1] if job.children else send(mq, job, payload)
             record(([job], [admitted.id], [admitted]))
         return
     batches = (
-        _Batch(mq, sends, _with_expiry(sends, payloads, mq.server_ms()) if _any_expires(sends) else payloads)
+        _Batch(mq, sends, _with_expiry(sends, payloads, mq.server_ms()) if _any_expires(sends) else payloads, ids)
         for chunk in chunks
         for sends, payloads in _in_sections(*chunk)
     )

@@ -54,8 +54,8 @@ def can_store(job: Send) -> bool:
     return job.options.dedup is None or not job.options.dedup.replace
 
 
-def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
-    """Serialize a job as text. `payload` has no expiry yet.
+def store_call(job: Send, payload: bytes, minted: str = "") -> tuple[Send, str]:
+    """Serialize a job as text. `payload` has no expiry yet. With `minted`, the job and its descendants have their ids.
 
     Return (job, text). The returned job has an id, and a `result_ttl` of at least `REMEMBER_MS`.
     """
@@ -66,10 +66,10 @@ def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
         )
     if job.options.id is None:
         payload = with_token(payload)
-    if job.children and not job.minted and any_ordered([job]):
+    if job.children and not minted and any_ordered([job]):
         job = with_ids(job)
     # Drop `lane_by`, because `lane` has already been derived from it.
-    options = replace(job.options, id=job.options.id or job.minted or mint(), queue=job.queue, lane_by=None)
+    options = replace(job.options, id=job.options.id or minted or mint(), queue=job.queue, lane_by=None)
     top = _stored(Planned(replace(job, options=options), payload))
     stored = _Stored(1, wall_clock_ms(), options=top.options, envelope=top.envelope, children=top.children)
     job = replace(job, options=options, result_ttl_ms=max(job.result_ttl_ms, REMEMBER_MS))
