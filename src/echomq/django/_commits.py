@@ -6,6 +6,7 @@ refusals that the atomic blocks of the tested code would cause in production.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
@@ -53,9 +54,10 @@ class _Transactions:
 
     def holder(self) -> Holder | None:
         # Look the storage up each time, because an async run has its own (`django_run_connections.py`).
-        storage: object = _handler._connections._storage  # noqa: SLF001
-        for db in vars(storage).values():
-            if getattr(db, "in_atomic_block", True):  # the connections of an event loop are inside another object
+        used = _handler._connections._storage.__dict__  # noqa: SLF001
+        for name in used:  # `items()` would double this method's time
+            # `cvar` has the connections of the thread's event loop, and stays after the loop has ended.
+            if asyncio._get_running_loop() if name == "cvar" else used[name].in_atomic_block:  # noqa: SLF001
                 return _holder_of_job()
         return None
 

@@ -91,8 +91,8 @@ class Holder:
         if self._open_blocks and not (is_storable and self._rows_keep_order) and any_ordered(top.job for top in tops):
             raise InvalidInputError(
                 f"job {job.name!r} uses an ordered lane, in which the next transaction could overtake a send after the "
-                'commit: set "outbox": True in OPTIONS and send it in a block of the default database, without a '
-                "debounce or a last group, or send it inside `with echomq.django.at_once():`"
+                'commit: set "outbox": True in OPTIONS, or send it inside `with echomq.django.at_once():` (the outbox '
+                "needs a block of the default database, and cannot store a debounce or a flow that ends with a group)"
             )
         if is_storable and self._stores:
             return _outbox.send_rows if _has_default(self._awaited) else _outbox.store_and_send

@@ -104,9 +104,8 @@ def add(connection: BaseDatabaseWrapper, call: CallOrFlow[R]) -> Job[R]:
     if db.alias != DEFAULT_DB_ALIAS:
         raise InvalidInputError(f"the outbox must use the default database, which workers read, not {db.alias!r}")
     planned = as_one("outbox", call, mq)
-    row = _relay.row_of(planned)
-    _store(db, [row])
-    job = row[0]
+    job, text, is_new = _relay.row_of(planned)
+    _store(db, [(job, text, is_new)])
     # Unlike that of a waiting send, this handle refuses nothing, and never stands for another job.
     _send_at_commit(db, [Held(send_rows, [planned], job.id, [job])])
     return job

@@ -73,13 +73,17 @@ class RunConnections(Executor):
                 connection.close()
 
 
+class _ThisThread(threading.local):
+    run: RunConnections | None = None  # every send reads this, and a missing attribute would be slow
+
+
 current_run: Final = ContextVar[RunConnections | None]("echomq connections of a run", default=None)
-_this_thread: Final = threading.local()
+_this_thread: Final = _ThisThread()
 
 
 def _run_of_caller() -> RunConnections | None:
     run = current_run.get()
-    return run if run is not None and run.loop_thread == threading.get_ident() else getattr(_this_thread, "run", None)
+    return run if run is not None and run.loop_thread == threading.get_ident() else _this_thread.run
 
 
 def extend(connections: Any) -> None:
