@@ -7,6 +7,7 @@ import os
 import pickle
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import datetime, timedelta
 from importlib import import_module
@@ -525,11 +526,13 @@ class Commit(Committing):
         self.addCleanup(transaction.set_autocommit, True)
         with with_options(enqueue_on_commit=False), self.assertNoLogs("echomq", "WARNING"):
             tasks.echo.enqueue(1)
+        with self.assertNoLogs("echomq", "WARNING"), ThreadPoolExecutor() as threads:
+            threads.submit(tasks.echo.enqueue, "not yet connected").result()
         with self.assertLogs("echomq", "WARNING") as logs:
             tasks.echo.enqueue(2)
-            with mock.patch.dict(connection.settings_dict, AUTOCOMMIT=False):
-                tasks.echo.enqueue(3)
-        assert len(mq.enqueued()) == 3
+        with self.assertNoLogs("echomq", "WARNING"), mock.patch.dict(connection.settings_dict, AUTOCOMMIT=False):
+            tasks.echo.enqueue(3)
+        assert len(mq.enqueued()) == 4
         (warning,) = logs.output
         assert "autocommit is off" in warning
 

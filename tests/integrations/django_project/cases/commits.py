@@ -93,12 +93,13 @@ async def asends_in_its_dependencys_block(text: str, _: None = Depends(in_a_bloc
 
 
 @mq.job(backoff=0, max_attempts=2)
-def sends_and_saves() -> None:
+def sends_and_saves(own_id: str) -> None:
     done = current_job().cursor("rows", 0)
     ran.append(done.value)
     with transaction.atomic():
-        note.options(own_id="taken").enqueue("refused")
+        note.options(own_id=own_id).after(hours=1).enqueue("a")
         done.save(1)
+    raise KeyError
 
 
 @contextmanager
@@ -230,14 +231,14 @@ class Committed(Refusals, Committing):
         for name, (send, results) in WAYS.items():
             with rolled_back():
                 undone = send()
-            with transaction.atomic():
+            with self.assertNoLogs("echomq", "WARNING"), transaction.atomic():  # no job gets another id
                 with rolled_back():
                     send()
                 jobs = send()
                 assert mq.enqueued() == [], name
                 assert name == "with options" or all(job.state() == "absent" for job in jobs), name
             drain()
-            assert "".join(job.get(0) for job in jobs) == results, name
+            assert "".join(job.get(0) for job in jobs if not job.duplicate) == results, name
             assert all(job.cancel() == "gone" for job in undone), name
             count = len(ran)
             send(), drain()
@@ -305,12 +306,13 @@ class Committed(Refusals, Committing):
             transaction.on_commit(lambda: ran.append("callback")), tasks.echo.enqueue(1), tasks.echo.enqueue(2)
         assert (len(mq.enqueued()), ran) == (2, ["heard", "heard", "callback"])
 
-    def test_cursor_does_not_move_past_a_refused_send(self):
+    def test_cursor_moves_past_a_send_unless_it_was_refused(self):
         other.options(own_id="taken").after(hours=1).enqueue()
-        sends_and_saves.enqueue()
-        with with_options(outbox=False):
-            drain(retries=True)
-        assert ran == [0, 0]
+        for own_id in ("taken", "free"):
+            sends_and_saves.enqueue(own_id)
+            with with_options(outbox=False):
+                drain(retries=True)
+        assert ran == [0, 0, 0, 1]
 
     def test_invalid_send_raises_inside_the_block_and_holds_nothing(self):
         def calls():
