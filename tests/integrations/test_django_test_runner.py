@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import json
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from textwrap import dedent
 
 import pytest
@@ -121,15 +123,18 @@ SENT = ["async", "blocking", "bulk", "import", "post_migrate", "setUpTestData", 
 
 
 @pytest.fixture(autouse=True)
-def project(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def project(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("ECHOMQ_TEST_URL", raising=False)
     monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "settings")
     monkeypatch.setenv("SERVER", server.url)
     Path("shop").mkdir()
-    Path("tmp").mkdir()
     for name, text in PROJECT.items():
         Path(name).write_text(dedent(text))
+    # The socket of a fork server goes into this folder, and below `tmp_path` its path could be too long.
+    with TemporaryDirectory(prefix="emq-", dir="/tmp") as folder:
+        Path("tmp").symlink_to(folder)
+        yield
 
 
 def run(*words: str, **environment: str) -> subprocess.CompletedProcess[str]:
