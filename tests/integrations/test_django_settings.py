@@ -75,11 +75,13 @@ def test_mask_is_checked_although_its_annotations_cannot_be_evaluated() -> None:
 
         assert loaded_mask("default", undefined) is undefined
         assert loaded_mask("default", invalid) is invalid
-        try:
-            loaded_mask("default", too_short)
-        except ImproperlyConfigured as error:
-            print(error)
+        for unsuitable in (too_short, dict):
+            try:
+                loaded_mask("default", unsuitable)
+            except ImproperlyConfigured as error:
+                print(error)
     """
     done = python("-c", dedent(text))
     assert done.returncode == 0, done.stderr
     assert "too_short" in done.stdout
+    assert "<class 'dict'>" in done.stdout

@@ -134,6 +134,8 @@ def loaded_mask(alias: str | None, given: object) -> Callable[[str, Any], object
 def _takes_two(function: Callable[..., object]) -> bool:
     try:
         signature = signature_of(function)
+    except ValueError:  # it has no signature, like most classes written in C
+        return False
     except Exception:  # noqa: BLE001  (evaluating an annotation may raise anything, and says nothing about the mask)
         return True
     try:
