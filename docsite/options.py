@@ -33,7 +33,8 @@ Give these to [`options(...)`](../jobs.md#sending-a-job). They override the job'
 
 ## Schedules
 
-Give these to [`Cron` or `Every`](../schedules.md), along with any [option of a send](#sends) except `own_id` and `id`.
+Give these to [`Cron` or `Every`](../schedules.md), along with any [option of a send](#sends) except `own_id`,
+`replace` and `id`.
 A job's `cron()` and `every()` take the options in this table too, except `args`, `kwargs` and `formerly`.
 
 {schedules}

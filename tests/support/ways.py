@@ -205,7 +205,8 @@ class NoMeaning:
     reason: str
 
 
-TIMES, NEWEST, IDS = ("after", "at"), ("debounce", "replace"), ("own_id", "id")
+MOVE = "own_id with replace"
+TIMES, NEWEST, IDS = ("after", "at"), ("debounce", "replace", MOVE), ("own_id", "id", MOVE)
 KEYS = ("dedup", "throttle", *NEWEST)
 KILLED = "on_dead outside a worker"
 
@@ -390,6 +391,8 @@ def remote(cell: Cell, tag: str) -> None:
 def flags(word: str, value: Any) -> list[str]:
     if isinstance(value, Dedup):
         return ["--dedup", value.key, *["--replace"] * value.replace]
+    if value is True:
+        return [f"--{word}"]
     if isinstance(value, Hours):
         return ["--during", repr(value).split()[1]]
     if isinstance(value, dict):

@@ -92,7 +92,8 @@ class Holder:
             raise InvalidInputError(
                 f"job {job.name!r} uses an ordered lane, in which the next transaction could overtake a send after the "
                 'commit: set "outbox": True in OPTIONS, or send it inside `with echomq.django.at_once():` (the outbox '
-                "needs a block of the default database, and cannot store a debounce or a flow that ends with a group)"
+                "needs a block of the default database, and cannot store a debounce, replace=True or a flow that ends "
+                "with a group)"
             )
         if is_storable and self._stores:
             return _outbox.send_rows if _has_default(self._awaited) else _outbox.store_and_send
@@ -110,7 +111,8 @@ class Holder:
 
     def _handle(self, job: Send, job_id: str) -> HeldJob:
         options = job.options
-        undecided = ("id", "duplicate") if options.dedup or options.own_id else ("duplicate",) if options.id else ()
+        may_name_another = options.dedup or (options.own_id and not options.replaces)
+        undecided = ("id", "duplicate") if may_name_another else ("duplicate",) if options.id else ()
         return HeldJob(job_id, job.name, job.queue, False, mq, job.result_ttl_ms > 0, self._open_blocks, undecided)
 
     def _handles(self, given: Send, numbered: Send, job_id: str = "") -> FlowJobs[Any]:

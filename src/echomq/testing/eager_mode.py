@@ -109,6 +109,9 @@ class EagerJob:
         """Return a dead child that makes this job fail (one without `may_fail`), if any."""
         return next((child for child in self.children if child.ending.state is State.DEAD and not child.may_fail), None)
 
+    def cancel(self, reason: str) -> None:
+        self.ending = JobStatus(State.DEAD, error=reason, failures=self.failures)
+
     def record(self, entry: str, value: bytes) -> None:
         self.memo.pop(entry, None)
         self.memo[entry] = wall_clock_ms(), value
@@ -317,14 +320,12 @@ class Eager(Trial):
                 return None
             case "cancel job" if job is not None and job.ending.state is State.DEAD:
                 if not is_withdrawal(error := job.ending.error):
-                    job.ending = JobStatus(
-                        State.DEAD, error=f"{_text(call.args[1])}, after {error}", failures=job.failures
-                    )
+                    job.cancel(f"{_text(call.args[1])}, after {error}")
                 return Cancellation.DEAD
             case "cancel job":
                 if job is None or job.ending is not _SNOOZED:
                     return Cancellation.GONE
-                job.ending = JobStatus(State.DEAD, error=_text(call.args[1]), failures=job.failures)
+                job.cancel(_text(call.args[1]))
                 return Cancellation.DEAD
             case _:
                 raise _no_server(f"the operation {call.verb!r}")
@@ -370,7 +371,10 @@ class Eager(Trial):
         own = None if options.own_id is None else self._if_known(self._own_ids.get(keys(queue).own_id(options.own_id)))
         if own is None or stems_from_withdrawal(self._jobs[own].ending.error):
             return None
-        return Admitted(Admission.DUPLICATE, own, _name_in(self._jobs[own].payload))
+        name = _name_in(self._jobs[own].payload)
+        if options.replaces and name in (_name_in(payload), *options.aliases):
+            return None
+        return Admitted(Admission.DUPLICATE, own, name)
 
     def _if_known(self, job_id: str | None) -> str | None:
         job = self._jobs.get(job_id or "")
@@ -392,7 +396,10 @@ class Eager(Trial):
             raise _no_server(f"the remote job {name!r}")
         job = EagerJob(job_id or options.id or mint(), queue, payload, options.lane and lane_id(options.lane))
         if options.own_id is not None:
-            self._own_ids[keys(queue).own_id(options.own_id)] = job.id
+            key_name = keys(queue).own_id(options.own_id)
+            if (replaced := self._jobs.get(self._own_ids.get(key_name, ""))) and replaced.ending is _SNOOZED:
+                replaced.cancel(f"cancelled: replaced by {job.id}")
+            self._own_ids[key_name] = job.id
         self._jobs[job.id] = job
         if isinstance(key := options.key, Throttle):
             self._throttles[queue, name, key.key] = job.id, time.monotonic() + key.window_ms / 1_000

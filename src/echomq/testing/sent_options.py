@@ -28,7 +28,7 @@ def by_name(options: SendOptions) -> dict[str, Any]:
 def of_stored_job(job: JobView, sent: SendOptions | None) -> dict[str, Any]:
     """Return the options of a job that is stored on the server.
 
-    `sent` holds the options as they were sent, if this process sent the job with a dedup key.
+    `sent` holds the options as they were sent, if this process sent the job with a dedup key or `replace`.
     """
     try:
         envelope = decode(job.payload)
@@ -43,6 +43,7 @@ def of_stored_job(job: JobView, sent: SendOptions | None) -> dict[str, Any]:
         stored |= {
             "expires_ms": sent.expires_ms,
             "dedup": sent.dedup,
+            "replaces": sent.replaces,
             "debounce_or_throttle": sent.debounce_or_throttle,
         }
     else:

@@ -1,7 +1,8 @@
-"""A cancelled or expired job gives up its own id, and a send under the own id of another function's job raises."""
+"""When a job gives up its own id: after a cancel, its expiry or `replace`, but not to another function's send."""
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from datetime import UTC, datetime
 
@@ -9,8 +10,8 @@ import pytest
 from sqlalchemy import create_engine, text
 from sqlalchemy.orm import Session
 
-from echomq import Discard, EchoMQ, JobCancelled, State, chain, jobs, mint
-from echomq.errors import EchoMQError, InvalidInputError, StateError
+from echomq import Discard, EchoMQ, JobCancelled, Snooze, State, chain, jobs, mint
+from echomq.errors import EchoMQError, InvalidInputError, ServerError, StateError
 from echomq.outbox import Outbox
 from echomq.protocol.keys import keys
 from support.apps import burst
@@ -147,6 +148,144 @@ def test_alias_or_src_in_front_is_the_same_function(server, queue, booked, name)
     with EchoMQ(server.url, default_queue=queue) as renamed:
         notify = renamed.job(name=name, aliases=["remind"] if name == "notify" else [])(lambda: None)
         assert booked.enqueue().id == notify.options(own_id="booking-17").enqueue().id
+
+
+# With `replace`
+
+ALONE = [way for way in WAYS if "flow" not in way]
+REPLACED = {
+    "pending": lambda booked: booked.enqueue("old"),
+    "delayed": lambda booked: booked.after(hours=1).enqueue("old"),
+    "in a lane": lambda booked: booked.options(lane="ada").enqueue("old"),
+    "a flow's last job": lambda booked: chain(booked.job.s(), booked.s("old")).enqueue().job,
+}
+
+
+@pytest.mark.parametrize("way", ALONE)
+@pytest.mark.parametrize("holder", REPLACED)
+def test_replace_cancels_a_waiting_job(mq, remind, booked, ran, way, holder):
+    old = REPLACED[holder](booked)
+    new = WAYS[way](mq, booked.options(replace=True, lane="ada").s("new"), remind.s())
+    assert (new.duplicate, mq.find("booking-17").id) == (False, new.id)
+    burst(mq)
+    assert (ran, old.info().error) == (["new"], f"cancelled: replaced by {new.id}")
+    with pytest.raises(StateError, match=f"{new.id} has taken its own id"):
+        old.retry()
+
+
+@pytest.mark.parametrize("eager", [False, True])
+@pytest.mark.parametrize("dies", [False, True])
+def test_replace_leaves_a_job_that_has_ended_as_it_is(mq, booked, ran, dies, eager):
+    with mq.eager() if eager else nullcontext():
+        old = booked.enqueue(dies=dies)
+        mq.drain_blocking() if eager else burst(mq)
+        before = old.info()
+        new = booked.options(replace=True).enqueue("new")
+        mq.drain_blocking() if eager else burst(mq)
+        assert (ran, mq.find("booking-17").id) == (["new"], new.id)
+        assert (old.state(), old.info().error) == (before.state, before.error)
+    if dies and not eager:
+        with pytest.raises(StateError, match=f"{new.id} has taken its own id"):
+            old.retry()
+
+
+def test_replace_asks_a_running_job_to_stop(mq, queue, booked):
+    old = booked.enqueue()
+    claimed = mq.run(jobs.claim(queue))
+    new = booked.options(replace=True).enqueue()
+    assert (
+        mq.connection().execute("HGET", keys(queue).job(old.id), "cancel")
+        == b"cancelled: replaced by " + new.id.encode()
+    )
+    mq.run(jobs.complete(queue, old.id, claimed.token))
+    assert (mq.find("booking-17").id, new.state()) == (new.id, State.PENDING)
+
+
+def test_replace_cancels_a_snoozed_job_in_eager_mode(mq):
+    @mq.job
+    def poll() -> None:
+        raise Snooze(60)
+
+    with mq.eager():
+        old, new = (poll.options(own_id="poll", replace=True).enqueue() for _ in range(2))
+        assert (old.info().error, new.state()) == (f"cancelled: replaced by {new.id}", State.SCHEDULED)
+
+
+def test_replace_keeps_the_rule_and_the_order_of_a_lane(mq, ran):
+    book = mq.job(name="book", lane="ada", lane_ordered=True)(lambda word: ran.append(word))
+    moved = book.options(own_id="booking-17", replace=True)
+    moved.enqueue("old"), moved.enqueue("older"), book.enqueue("other"), moved.enqueue("new")
+    assert [lane.limit for lane in mq.inspect.lanes(mq.default_queue)] == [1]
+    burst(mq)
+    assert ran == ["other", "new"]
+
+
+def test_racing_replaces_are_all_accepted_and_leave_one_job(mq, booked, ran):
+    with ThreadPoolExecutor(4) as threads:
+        sent = list(threads.map(booked.options(replace=True).enqueue, map(str, range(100))))
+    burst(mq)
+    assert ([job.duplicate for job in sent], len(ran)) == ([False] * 100, 1)
+
+
+def test_last_replace_of_a_bulk_send_wins(mq, booked, ran):
+    mq.enqueue_many(booked.options(replace=True).s(word) for word in "abc")
+    burst(mq)
+    assert ran == ["c"]
+
+
+def test_repeated_replace_under_a_minted_id_is_a_duplicate(booked):
+    call = booked.options(id=mint(), replace=True).s()
+    first = call.enqueue()
+    assert (call.enqueue().duplicate, first.state()) == (True, State.PENDING)
+
+
+@pytest.mark.parametrize("eager", [False, True])
+def test_replace_takes_the_id_from_an_alias_but_not_from_another_function(mq, booked, eager):
+    invoice = mq.job(name="invoice")(lambda: None)
+    notify = mq.job(name="notify", aliases=["alert"])(lambda: None)
+    with mq.eager() if eager else nullcontext():
+        old = booked.enqueue()
+        with pytest.raises(InvalidInputError, match="a job of 'remind'"):
+            invoice.options(own_id="booking-17", replace=True).enqueue()
+        assert (mq.find("booking-17").id, old.state()) == (old.id, State.COMPLETED if eager else State.PENDING)
+        mq.remote("alert", queue=mq.default_queue).options(own_id="renamed").enqueue()
+        assert not notify.options(own_id="renamed", replace=True).enqueue().duplicate
+
+
+def test_replace_under_an_old_name_never_passes_as_a_duplicate(mq):
+    mq.job(name="notify", aliases=["alert"])(lambda: None).options(own_id="renamed").enqueue()
+    with pytest.raises(InvalidInputError, match="a job of 'notify'"):
+        mq.remote("alert", queue=mq.default_queue).options(own_id="renamed", replace=True).enqueue()
+
+
+@pytest.mark.leaves_unsound("a lane's key has the wrong type")
+def test_replace_that_fails_cancels_nothing(mq, queue, booked):
+    old = booked.enqueue()
+    mq.connection().execute("SET", keys(queue).lane(mq.lane("ada").id), "text")
+    with pytest.raises(ServerError, match="WRONGTYPE"):
+        booked.options(replace=True, lane="ada").enqueue()
+    assert (mq.find("booking-17").id, old.state()) == (old.id, State.PENDING)
+
+
+def test_replace_may_come_before_the_own_id_but_needs_one(mq, remind, booked):
+    old, replacing = booked.enqueue(), remind.options(replace=True)
+    for send in (replacing.enqueue, replacing.s, replacing.options(dedup="key").enqueue):
+        with pytest.raises(InvalidInputError, match="replace=True needs own_id"):
+            send()
+    assert replacing.options(own_id="booking-17", replace=False).enqueue().id == old.id
+    assert not replacing.options(own_id="booking-17").enqueue().duplicate
+    chain(remind.options(replace=False).s(), remind.s()).enqueue()
+
+
+@pytest.mark.parametrize("eager", [False, True])
+def test_assertion_compares_replace(mq, server, remind, eager):
+    with mq.eager() if eager else mq.testing(server.url):
+        remind.options(own_id="moved", replace=True).enqueue(), remind.options(own_id="kept").enqueue()
+        mq.assert_enqueued(remind.options(own_id="moved", replace=True).s())
+        mq.assert_not_enqueued(remind.options(own_id="kept", replace=True).s())
+
+
+# Through the outbox
 
 
 @pytest.fixture

@@ -48,6 +48,7 @@ from support.servers import Server, wait_until
 from support.ways import (
     JOINS_LATER,
     KILLED,
+    MOVE,
     OF_A_SEND,
     PARENT_EXISTS,
     WAYS,
@@ -243,6 +244,13 @@ def absorbs_a_send_after_its_end(cell: Cell) -> Steps:
     assert cell.ran == ["first"]
     (job,) = cell.seen
     assert (job.id, job.own_id) == (cell.sent.get("id", job.id), cell.sent.get("own_id"))
+
+
+@probe(MOVE, own_id=OWN, replace=True)
+def cancels_the_job_that_has_its_own_id(cell: Cell) -> Steps:
+    old = cell.job.options(own_id=cell.name).after(HOUR).enqueue("old")
+    yield from cell.run()
+    assert (cell.ran, old.state()) == (["first"], State.DEAD)
 
 
 @probe("max_attempts", fails, max_attempts=1)

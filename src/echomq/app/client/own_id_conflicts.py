@@ -11,7 +11,10 @@ from echomq.protocol.verbs.admission import Admitted
 def own_id_conflict(mq: Connected, job: Send, admitted: Admitted) -> InvalidInputError | None:
     """Return the error for such a send. Only the app can tell another function from an alias of the same one."""
     other = admitted.other_function
-    if other is None or mq.internal_main_name(other) == mq.internal_main_name(job.name):
+    if other is None:
+        return None
+    # With `replace`, the server was told the aliases, and the send must never pass as a duplicate.
+    if not job.options.replaces and mq.internal_main_name(other) == mq.internal_main_name(job.name):
         return None
     return InvalidInputError(
         f"job {job.name!r} was not sent: its own_id {job.options.own_id!r} belongs to {admitted.id}, a job of "

@@ -51,7 +51,7 @@ _decode_stored: Final = msgspec.json.Decoder(_Stored).decode
 
 def can_store(job: Send) -> bool:
     """Return whether it doesn't matter in which order this job and others with its key arrive."""
-    return job.options.dedup is None or not job.options.dedup.replace
+    return not job.options.newest_wins
 
 
 def store_call(job: Send, payload: bytes, minted: str = "") -> tuple[Send, str]:

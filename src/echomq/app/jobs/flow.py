@@ -310,10 +310,10 @@ def _with_children(parent: Flow[R], children: tuple[Flow[Any], ...]) -> Flow[R]:
                 f"{argument_text(call, place)} is previous(), which needs exactly one preceding job, but there are "
                 f"{len(children)}: use results() to get a list of their results"
             )
-    if call.options.dedup is not None and call.options.dedup.replace:
+    if call.options.newest_wins:
         raise InvalidInputError(
-            f"{call_text(call)} would replace the arguments of another flow's last job, but not the jobs before that: "
-            "remove debounce(...) or replace=True"
+            f"{call_text(call)} would replace another flow's last job, but not the jobs before that: remove "
+            "debounce(...) or replace=True"
         )
     # With no children, the call can be sent like an ordinary job. Its payload keeps the placeholders, which the worker
     # fills with empty results.

@@ -56,6 +56,23 @@ def _own_id(scene: ScenarioQueue) -> None:
         scene.expect("whether the own id's key exists", scene.raw("EXISTS", key), int(bool(kept)))
 
 
+@scenario("own_id_replace", "With replace, a job takes its own id in one step, and an unfinished holder is cancelled.")
+def _own_id_replace(scene: ScenarioQueue) -> None:
+    def send() -> str:
+        job_id, options = scene.mint(), {**admission.options_of(own_id="order"), **admission.replacing()}
+        admitted = scene.run(admission.admit_with(scene.queue, job_id, b"p", options))
+        scene.expect("the reply", admitted, Admitted(Admission.ADMITTED, job_id))
+        return job_id
+
+    waiting, running = send(), send()
+    scene.expect("the state of a replaced job that was pending", scene.field(waiting, "state"), b"dead")
+    token, last = scene.claim().token, send()
+    reason = f"cancelled: replaced by {last}".encode()
+    scene.expect("the request to a replaced job that is active", scene.field(running, "cancel"), reason)
+    scene.run(jobs.complete(scene.queue, running, token))
+    scene.expect("the holder of the own id", scene.run(admission.holder_of(scene.queue, "order")), last)
+
+
 @scenario(
     "dedup_replace", "With replace, a waiting job gets the new payload, and an active job is followed by a new one."
 )

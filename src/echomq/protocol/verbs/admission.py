@@ -183,6 +183,11 @@ def with_lane_rule(call: Call[Admitted], rule: str) -> Call[Admitted]:
     return replace(call, args=(*call.args, "lane_rule", rule))
 
 
+def replacing(aliases: Sequence[str] = ()) -> Options:
+    """Return the option with which a job takes its own id from a job of its function, which may have these aliases."""
+    return {"replace": msgspec.json.encode(aliases).decode()}
+
+
 def check_own_id(what: str, text: str | UUID) -> str:
     """Return an own id as text. Raises `InvalidInputError` unless it is a UUID, or printable text within the limit."""
     return new_name(what, str(text) if isinstance(text, UUID) else text, MAX_OWN_ID)

@@ -7,7 +7,7 @@ from echomq.errors import NoResultError, WireError
 from support.faults.scenarios import scenario, variants
 
 
-@variants(plain={}, own_id={"own_id": "x"}, expires={"expires": 30})
+@variants(plain={}, own_id={"own_id": "x"}, replace={"own_id": "x", "replace": True}, expires={"expires": 30})
 def one_job(world, options):
     world.start_workers()
     sent = world.call(lambda app: app.say.options(**options).enqueue("x"))

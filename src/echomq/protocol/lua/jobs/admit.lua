@@ -5,7 +5,8 @@
 -- ARGV[1] -> id   ARGV[2] -> payload   ARGV[3...] -> name, value ... of the options that are set:
 --   `in` or `at`, in ms; `priority`; `group`, with the lane's name `lane` and `lane_rule` (lane_rules.lua);
 --   `dedup`, the deduplication key, with its span `dedup_ms` and its `dedup_way` (dedup_debounce_throttle.lua);
---   or `own_id` instead of a deduplication key; `receipt` and `receipt_since` (receipts.lua)
+--   or `own_id` instead of a deduplication key, with `replace`, a JSON list of the function's other names
+--   (free_own_id.lua); `receipt` and `receipt_since` (receipts.lua)
 -- returns 1; 2 if the job has no run-at time but its deduplication key delays it; 0 if the id has a row or a stored
 --   result; the id of the job that holds the deduplication key or the own id; {that id, function name in
 --   JSON} if a job of a different function holds the own id; ERR due, EMQKIND. With `receipt` also: the id in an
@@ -39,6 +40,11 @@ if options.receipt then
   on_added = write_receipt
 end
 if is_taken then return 0 end
+if options.replace then
+  -- Included inside this block so that other sends avoid the cost of defining these functions.
+  -- @include free_own_id
+  free_own_id(id, ARGV[2], options, due)
+end
 local added, scheduled, other = admit_job(id, ARGV[2], options, due)
 local answer = scheduled and not due and 2 or added
 if added == 1 and on_added then on_added(id, options) end
