@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import importlib
+import json
+import os
 import re
 import signal
 import sqlite3
@@ -12,6 +14,7 @@ from binascii import crc_hqx
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from types import SimpleNamespace
 from zoneinfo import ZoneInfo
 
@@ -19,10 +22,10 @@ import pytest
 
 from echomq import Worker, mint
 from echomq.errors import StartupError
-from support.manual import DOCS, files_of
+from support.manual import DOCS, files_of, snippet
 from support.requirements import require_linux
 from support.servers import free_port, wait_until
-from support.subprocesses import Process, python
+from support.subprocesses import SOURCE, Process, python
 
 
 @pytest.fixture
@@ -296,7 +299,23 @@ def test_reminder_follows_its_appointment_and_can_be_cancelled_and_set_again(rec
         set_in(3)
         mq.find("booking-17").cancel()
         set_in(0.1)
+        assert count_after(0) == 1
+        set_in(0.2)  # it moves right after its reminder
         assert (count_after(0), count_after(9)) == (1, 0)
+
+
+@pytest.mark.slow
+def test_reminders_from_a_schedule_follow_the_database_whatever_happens(tmp_path, postgres):
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop/__init__.py").touch()
+    for name in ("shop/models.py", "shop/tasks.py"):
+        (tmp_path / name).write_text(snippet("recipes/reminders.md", f"# {name}"), encoding="utf-8")
+    path = os.pathsep.join([SOURCE, str(Path(__file__).parent)])
+    done = python("-m", "support.reminder_scenarios", json.dumps(postgres.django), folder=tmp_path, PYTHONPATH=path)
+    assert done.returncode == 0, done.stderr
+    outcomes = json.loads(done.stdout)
+    assert len(outcomes) == 7
+    assert {name: sent for name, (sent, _) in outcomes.items()} == {name: due for name, (_, due) in outcomes.items()}
 
 
 @pytest.fixture
