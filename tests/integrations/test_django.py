@@ -85,7 +85,7 @@ def test_transaction_test_cases_pass_on_postgres(postgres: Database) -> None:
 
 @pytest.mark.parametrize("more", ["", pytest.param(WITH_OUTBOX, marks=pytest.mark.slow)], ids=["memory", "outbox"])
 def test_every_send_follows_its_transaction(more: str) -> None:
-    passes("commits", inherited=5, MORE_SETTINGS=more)
+    passes("commits", inherited=6, MORE_SETTINGS=more)
 
 
 ORDERS = """

@@ -1,9 +1,13 @@
-"""Rows of an ordered lane reach the server in order, whoever sends them and however the database sorts text."""
+"""Rows of an ordered lane reach the server in order, whoever sends them and however the database sorts text.
+
+Commits take along the rows that no worker sends.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,7 +16,7 @@ from sqlalchemy.orm import Session
 
 from echomq import EchoMQ, InvalidInputError, chain, flow, previous
 from echomq.errors import ServerFullError
-from echomq.identity.minter import Minter
+from echomq.identity.minter import Minter, wall_clock_ms
 from echomq.integrations import outbox_relay
 from echomq.outbox import Outbox
 from echomq.protocol.verbs import flows
@@ -47,7 +51,7 @@ class Ledger:
 
     def after_each_page(self, then: Any) -> None:
         delete = self.outbox._rows.delete
-        self.outbox._rows.delete = lambda ids: (delete(ids), then())
+        self.outbox._rows.delete = lambda ids: (delete(ids), any(ids) and then())
 
     def drained(self) -> list[int]:
         burst(self.mq)
@@ -167,7 +171,8 @@ def test_concurrent_sweep_completes_a_cross_queue_flow_before_later_rows(ledger:
     assert (ledger.outbox.flush(), ledger.drained()) == (2, [0, 1])
 
 
-def test_commit_without_ordered_rows_does_not_query_older_rows(ledger: Ledger) -> None:
+def test_commit_without_ordered_rows_does_not_query_older_rows(ledger: Ledger, clock) -> None:
+    ledger.commit(ledger.mail.s())  # the first commit looks for rows to take along
     ledger.commit(0, crashes=True)
     statements = []
     sa.event.listen(ledger.engine, "before_cursor_execute", lambda *given: statements.append(given[2].split()[0]))
@@ -187,6 +192,73 @@ def test_in_eager_mode_a_commit_runs_an_ordered_flow_and_no_older_row(ledger: Le
     with ledger.web.eager():
         (job,) = ledger.commit(chain(double.s(3), double.s(previous())))
         assert (job.get(), ledger.rows()) == (12, 1)
+
+
+@pytest.fixture
+def clock(monkeypatch) -> SimpleNamespace:
+    """The relay's clock, which moves only if the test sets `now`."""
+    clock = SimpleNamespace(now=1_000.0, monotonic=lambda: clock.now)
+    monkeypatch.setattr(outbox_relay, "time", clock)
+    return clock
+
+
+def left_behind(ledger: Ledger, job: Any, count: int, age_s: int = 16) -> None:
+    """Leave calls of `job` in the table, with ids of this age. `book` gets their numbers."""
+    ids = Minter(1, lambda: wall_clock_ms() - age_s * 1_000)
+    arguments = [(number,) if job is ledger.book else () for number in range(count)]
+    ledger.commit(*(job.options(id=ids.mint()).s(*each) for each in arguments), crashes=True)
+
+
+def rows_after_a_commit_at(ledger: Ledger, clock: SimpleNamespace, now: float) -> int:
+    clock.now = now
+    ledger.commit(ledger.mail.s())
+    return ledger.rows()
+
+
+def test_commits_take_old_rows_along_for_a_tenth_of_the_time(ledger: Ledger, clock, monkeypatch) -> None:
+    def load_slowly(*args: Any) -> Any:
+        clock.now += 0.25
+        return load(*args)
+
+    load = outbox_relay.Relay._load_left
+    monkeypatch.setattr(outbox_relay.Relay, "_load_left", load_slowly)
+    left_behind(ledger, ledger.mail, 2 * PAGE + 1)
+    times = 1_000, 1_002.4, 1_002.5, 1_005
+    assert [rows_after_a_commit_at(ledger, clock, now) for now in times] == [PAGE + 1, PAGE + 1, 1, 0]
+    left_behind(ledger, ledger.mail, 1)
+    assert [rows_after_a_commit_at(ledger, clock, now) for now in (1_009.9, 1_010)] == [1, 0]
+
+
+def test_commits_leave_young_rows_and_get_past_those_that_stay(ledger: Ledger, clock) -> None:
+    with ledger.engine.begin() as db:
+        for number in range(PAGE):
+            db.exec_driver_sql(f"insert into echomq_outbox values ('{number}', 'garbage', '2026-01-01')")
+    left_behind(ledger, ledger.mail, 1)
+    left_behind(ledger, ledger.mail, 1, age_s=-3_600)
+    assert [rows_after_a_commit_at(ledger, clock, 1_000) for _ in range(3)] == [PAGE + 2, PAGE + 1, PAGE + 1]
+
+
+def test_commits_take_an_ordered_backlog_along_in_order_despite_an_error(ledger: Ledger, clock, monkeypatch) -> None:
+    def fail_once(*_: Any) -> None:
+        monkeypatch.setattr(outbox_relay.Relay, "_send_left", send_left)
+        raise ServerFullError("full", reply="OOM")
+
+    send_left = outbox_relay.Relay._send_left
+    left_behind(ledger, ledger.book, 3 * PAGE)
+    ledger.commit(3 * PAGE, crashes=True)
+    assert rows_after_a_commit_at(ledger, clock, 1_000) == 2 * PAGE + 1
+    monkeypatch.setattr(outbox_relay.Relay, "_send_left", fail_once)
+    for now, rows in ((1_000, 2 * PAGE + 1), (1_004, 2 * PAGE + 1), (1_005, PAGE + 1), (1_005, 1), (1_005, 0)):
+        assert rows_after_a_commit_at(ledger, clock, now) == rows
+        ledger.drained()
+    assert ledger.ran == list(range(3 * PAGE + 1))
+
+
+def test_commit_in_a_test_takes_nothing_along(ledger: Ledger, server) -> None:
+    with ledger.web.testing(server.url):
+        left_behind(ledger, ledger.mail, 1)
+        ledger.commit(ledger.mail.s())
+        assert ledger.rows() == 1
 
 
 @pytest.fixture

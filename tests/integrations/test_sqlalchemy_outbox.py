@@ -24,7 +24,7 @@ from echomq.wire import in_sync, in_sync_pipeline, replication
 from echomq.worker.lifecycle import periodic_tasks
 from support.apps import ahead, burst
 from support.deployments.cluster import ClusterServers
-from support.postgres import Database, Postgres
+from support.postgres import NOTE_SYNCS, Database, Postgres
 from support.proxy import Proxy
 from support.replica_scenes import frozen, wait_for_offsets
 from support.servers import Server, wait_until
@@ -280,6 +280,22 @@ def test_invalid_calls_keys_and_sessions_raise_invalid_input_error(lite: Shop) -
     assert lite.rows() == set()
 
 
+@pytest.mark.extra
+async def test_only_a_delete_in_its_own_transaction_skips_the_sync(mq: EchoMQ, postgres: Database, server) -> None:
+    with opened(mq, postgres.url) as shop:
+        postgres.sql(NOTE_SYNCS)
+        for _ in range(2):
+            await asyncio.to_thread(shop.commit, shop.mail.s("ada"))
+        async with async_engine(postgres.url) as engine, AsyncSession(engine) as session:
+            for _ in range(2):
+                await shop.outbox.aadd(session, shop.mail.s("ada"))
+                await session.commit()
+        with mq.testing(server.url), shop.engine.begin() as outer, Session(outer) as session, session.begin():
+            shop.outbox.add(session, shop.mail.s("ada"))
+        settings = shop.sql("select setting from syncs order by number")
+    assert settings == ["INSERT on", "DELETE off"] * 4 + ["INSERT on", "DELETE on"]
+
+
 # What a sender leaves behind
 
 
@@ -404,13 +420,15 @@ def test_several_binds_for_the_outbox_database_are_refused_until_one_is_chosen(l
     assert job.state() is State.PENDING
 
 
-def test_once_keeps_its_keys_in_the_default_database_of_the_session(lite: Shop, engines, tmp_path, caplog) -> None:
+def test_once_uses_the_default_database_of_the_session_unless_that_is_ambiguous(lite: Shop, engines, tmp_path) -> None:
     other, third = engines(f"sqlite:///{tmp_path}/other"), engines(f"sqlite:///{tmp_path}/third")
     metadata.create_all(other)
-    for binds, is_new in (({}, True), ({Base: third}, False), ({Base: lite.engine}, False)):
+    with Session(other, binds={Base: lite.engine}) as session, pytest.raises(InvalidInputError, match="can't tell"):
+        lite.outbox.once(session, "paid")
+    chosen = [{Base: lite.engine, metadata.tables["echomq_outbox"]: engine} for engine in (other, lite.engine)]
+    for binds, is_new in (({}, True), ({Base: third}, False), (chosen[0], False), (chosen[1], True)):
         with Session(other, binds=binds) as session, session.begin():
             assert lite.outbox.once(session, "paid") is is_new
-    assert warned(caplog, "once() writes to the session's default database")
 
 
 def add_and_commit(outbox: Outbox, bind: sa.Engine, call: Any) -> Job[Any]:
@@ -672,9 +690,10 @@ def test_testing_mode_sends_outbox_jobs_only_to_the_test_queues(lite: Shop, serv
     with lite.mq.testing(server.url):
         lite.commit(lite.mail.s("ada"))
         assert lite.mq.drain_blocking().completed == 1
+        lite.leave_behind(lite.mail.s("bob"))
         assert lite.outbox.flush() == 1
         assert lite.mq.drain_blocking().completed == 1
-    assert (lite.ran, ahead(lite.mq, queue)) == (["ada", "before"], (0, 0))
+    assert (lite.ran, ahead(lite.mq, queue), len(lite.rows())) == (["ada", "bob"], (0, 0), 1)
 
 
 # Once

@@ -10,13 +10,16 @@ from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+import pytest
 from sqlalchemy import NullPool, create_engine
 from sqlalchemy.orm import Session
 
-from echomq import EchoMQ, State
+from echomq import EchoMQ, State, __version__
 from echomq.outbox import Outbox
+from promises import last_release
 from support.apps import burst, envelope
 from support.servers import Server
+from support.subprocesses import SOURCE, python
 
 
 def test_outbox_rows_written_by_an_earlier_version_are_sent(server: Server, tmp_path: Path) -> None:
@@ -45,3 +48,44 @@ def test_outbox_rows_written_by_an_earlier_version_are_sent(server: Server, tmp_
         assert (plain.get(0), laned.get(0)) == ("ada: Grüße", "acme")
         with Session(engine) as session:
             assert not outbox.once(session, "paid:17")
+
+
+SHOP = """
+import sys
+from sqlalchemy import create_engine
+from sqlalchemy.orm import Session
+from echomq import EchoMQ, Worker, __version__, chain, mint
+from echomq.outbox import Outbox
+
+mq, engine = EchoMQ(), create_engine("sqlite:///db")
+outbox, note = Outbox(mq, engine), mq.job(name="note", result_ttl=0)(lambda word: print(word))
+outbox.create_tables()
+print(__version__)
+if sys.argv[1] == "add":
+    ordered = mq.remote("note", lane="17", lane_ordered=True)
+    calls = [note.s("plain"), note.options(own_id="a").s("own"), note.options(own_id="b", id=mint()).s("given")]
+    calls += [chain(note.s("child"), note.options(own_id="c").s("parent")), ordered.s("ordered")]
+    with engine.begin() as connection, Session(connection) as session, session.begin():
+        for call in calls:
+            outbox.add(session, call)
+        session.connection().exec_driver_sql("create table copy as select * from echomq_outbox")
+else:
+    Worker(mq, burst=True, concurrency=1).run()
+    with engine.begin() as connection:
+        connection.exec_driver_sql("insert into echomq_outbox select * from copy")
+    assert outbox.flush() == 5
+    Worker(mq, burst=True, concurrency=1).run()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("adder", ["old", "new"])
+def test_last_release_and_this_tree_send_each_others_rows_once(server: Server, tmp_path: Path, adder: str) -> None:
+    releases = [(last_release.VERSION, last_release.python_path(tmp_path / "release")), (__version__, SOURCE)]
+    printed = []
+    for action, (version, path) in zip(("add", "send"), releases[:: 1 if adder == "old" else -1], strict=True):
+        done = python("-c", SHOP, action, folder=tmp_path, PYTHONPATH=path, ECHOMQ_URL=server.url)
+        assert done.returncode == 0, done.stderr
+        printed_version, *printed = done.stdout.split()
+        assert printed_version == version
+    assert sorted(printed) == ["child", "given", "ordered", "own", "parent", "plain"]

@@ -27,6 +27,16 @@ _ENGLISH = ("--locale-provider=icu", "--icu-locale=en-US")
 _ENDS_WITH_ITS_PARENT = 'exec 3<&0 </dev/null; (read -r _ <&3 || kill -QUIT $$) & exec "$@" 3<&-'
 """Runs a command, and signals it if the standard input ends without a line, as it does when the parent is killed."""
 
+NOTE_SYNCS = """
+create table syncs (number serial, setting text);
+create function note_sync() returns trigger language plpgsql as $$ begin
+  insert into syncs (setting) values (tg_op || ' ' || current_setting('synchronous_commit')); return null;
+end $$;
+create constraint trigger at_commit after insert or delete on echomq_outbox initially deferred
+  for each row execute function note_sync()
+"""
+"""Records in `syncs` whether each transaction that changes the outbox waits for the disk at its commit."""
+
 
 def find_programs() -> Path | None:
     """The folder of `initdb` and `postgres`, or None where this machine has none."""

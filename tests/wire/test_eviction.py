@@ -2,13 +2,16 @@
 
 import asyncio
 import re
+from types import SimpleNamespace
 
 import pytest
 import sqlalchemy as sa
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
 from echomq import EchoMQ, InvalidInputError, Worker, connect, flow
 from echomq.errors import ConnectError
+from echomq.integrations import outbox_destination
 from echomq.outbox import Outbox
 from support.pages import show
 from support.subprocesses import cli
@@ -59,6 +62,45 @@ def test_outbox_keeps_the_row_that_the_app_may_not_send(evicting, tmp_path, capl
     with evicting.client() as client, work.mq:
         client.execute("CONFIG", "SET", "maxmemory-policy", "noeviction")
         assert (outbox.flush(), job.state()) == (1, "pending")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_outbox_keeps_its_rows_from_a_worker_and_after_a_change_of_the_policy(
+    evicting, tmp_path, monkeypatch, is_async
+):
+    async def commit():
+        async with AsyncSession(async_engine) as session, session.begin():
+            return await outbox.aadd(session, work.s())
+
+    work, url = job_on(evicting.url), f"sqlite:///{tmp_path}/db"
+    async_engine = create_async_engine(url.replace("sqlite:", "sqlite+aiosqlite:"), poolclass=sa.NullPool)
+    outbox = Outbox(work.mq, async_engine if is_async else sa.create_engine(url, poolclass=sa.NullPool))
+    await outbox.acreate_tables()
+    clock = SimpleNamespace(now=1_000, monotonic=lambda: clock.now)
+    monkeypatch.setattr(outbox_destination, "time", clock)
+    with evicting.client() as client:
+        job = await commit()
+        await Worker(work.mq, burst=True).serve()
+        client.execute("CONFIG", "SET", "maxmemory-policy", "noeviction")
+        async with work.mq:
+            assert (await outbox.aflush(), await job.astate()) == (1, "pending")
+            client.execute("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+            clock.now += 4
+            assert await (await commit()).astate() == "pending"
+            clock.now += 1
+            assert await (await commit()).astate() == "absent"
+            with pytest.raises(ConnectError, match=REFUSAL):
+                await outbox.aflush()
+
+
+def test_outbox_sends_to_an_evicting_server_if_the_url_allows_it(evicting, tmp_path):
+    work = job_on(f"{evicting.url}{'&' if '?' in evicting.url else '?'}eviction=allow")
+    outbox = Outbox(work.mq, engine := sa.create_engine(f"sqlite:///{tmp_path}/db", poolclass=sa.NullPool))
+    outbox.create_tables()
+    with work.mq:
+        with Session(engine) as session, session.begin():
+            job = outbox.add(session, work.s())
+        assert job.state() == "pending"
 
 
 def test_allowance_in_a_url_holds_only_for_that_url(evicting, caplog):

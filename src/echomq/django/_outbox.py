@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from datetime import UTC, datetime
-from functools import partial
+from functools import cache, partial
 from itertools import batched, groupby
 from typing import Any, Final, TypeVar
 
@@ -22,12 +22,14 @@ from echomq.app.jobs.flow_tree import CallOrFlow, as_one
 from echomq.app.time_arguments import Seconds
 from echomq.django._app import ALIAS, OPTIONS, mq
 from echomq.django._commit_hooks import Held, send_after
+from echomq.django._modules import import_module_of
 from echomq.django._settings import misconfigured
 from echomq.identity.errors import InvalidInputError
-from echomq.integrations.outbox_relay import (
+from echomq.integrations.outbox_relay import Relay
+from echomq.integrations.outbox_table import (
     BYTE_ORDER,
     SCHEMA_OF_TABLE,
-    Relay,
+    WITHOUT_SYNC,
     Table,
     check_database,
     forget_before,
@@ -71,11 +73,13 @@ class _Rows(Table):
 
     def delete(self, ids: Sequence[str]) -> None:
         db, statement = connections[DEFAULT_DB_ALIAS], "DELETE FROM echomq_outbox" + _where_id_in(ids)  # noqa: S608
+        if db.vendor != "postgresql" or not db.get_autocommit():  # without autocommit, the transaction is the caller's
+            _execute(db, statement, *ids)
+            return
+        statement += f" AND {WITHOUT_SYNC}"
         try:
             _execute(db, statement, *ids)
         except OperationalError:
-            if db.vendor != "postgresql" or not db.get_autocommit():
-                raise
             # If PostgreSQL's default isolation level is stricter than READ COMMITTED, the delete can conflict with
             # another process that deletes the same rows. Retry it at READ COMMITTED.
             with transaction.atomic():
@@ -88,16 +92,17 @@ def _database_host() -> str | None:
     return None if "sqlite" in database["ENGINE"] else database["HOST"] or ""
 
 
-_relay: Final = Relay(mq, _database_host())
+_relay: Final = Relay(mq, _database_host(), cache(import_module_of))
 _rows: Final = _Rows()
 
 
 def add(connection: BaseDatabaseWrapper, call: CallOrFlow[R]) -> Job[R]:
     """Write a job in the default database's transaction, and send it after the commit.
 
-    The job is `absent` until it is sent. Its `after` and `expires` count from now, and its result is kept for at least
-    an hour. A flow's handle is that of its last job. Raises `InvalidInputError` for a debounce or `replace`, or if no
-    worker would find the row, and `ImproperlyConfigured` unless the backend has the option `"outbox": True`.
+    The job is `absent` until it is sent. Its `after` and `expires` count from now. Unless it has an `own_id`, its
+    result is kept for at least an hour. A flow's handle is that of its last job. Raises `InvalidInputError` for a
+    debounce or `replace`, or if no worker would find the row, and `ImproperlyConfigured` unless the backend has the
+    option `"outbox": True`.
     """
     _check_is_on()
     db = _database("add", connection)
@@ -153,9 +158,10 @@ def once(connection: BaseDatabaseWrapper, key: str) -> bool:
 
 
 def flush() -> int:
-    """Send every job in the outbox now, as workers do every five seconds. Return the number of rows sent.
+    """Send this project's jobs in the outbox now, as workers do every five seconds. Return the number of rows sent.
 
-    Raises the underlying error if the database or the server is down, and `InvalidInputError` in an atomic block.
+    It raises if the database or the server is down, if the server evicts jobs, or without the right to delete. In an
+    atomic block, it raises `InvalidInputError`.
     """
     _check_is_on()
     if connections[DEFAULT_DB_ALIAS].in_atomic_block and mq.backend.test is None:

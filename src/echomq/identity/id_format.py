@@ -93,6 +93,11 @@ def parse(text: str) -> BrandedId:
     return BrandedId(text[:3], base62.decode(text[3:]))
 
 
+def first_id_at(time_ms: int) -> str:
+    """Return a job id that sorts after those minted before this Unix time, and not after any later one."""
+    return encode(JOB, (time_ms - snowflake.EPOCH_MS) << snowflake.TIME_SHIFT)
+
+
 def unix_ms(text: str) -> int:
     """Return when the id was minted, in Unix milliseconds on the minting host's clock."""
     return (base62.decode(check(text)[3:]) >> snowflake.TIME_SHIFT) + snowflake.EPOCH_MS

@@ -21,23 +21,28 @@ log: Final = logging.getLogger("echomq.outbox")
 _TIMEOUT_S: Final = 5.0
 
 
+def is_test(mq: App) -> bool:
+    """Return whether the app uses a test's server, or runs its jobs eagerly."""
+    return mq.backend.test is not None or mq.backend.eager is not None
+
+
+def is_local(host: str) -> bool:
+    """Return whether a host name or a socket's path leads to the machine that uses it."""
+    return host.startswith("/") or host in ("localhost", "127.0.0.1", "::1")
+
+
 class SetUpChecks:
     """The checks of one outbox. `host` is PostgreSQL's host or socket folder, empty if unset, or None for SQLite."""
 
     def __init__(self, mq: App, host: str | None) -> None:
         self._mq = mq
         host = os.environ.get("PGHOST") if host == "" else host
-        is_local = not host or host.startswith("/") or host in ("localhost", "127.0.0.1", "::1", socket.gethostname())
-        self._other_host = None if is_local else host
+        self._other_host = None if not host or is_local(host) or host == socket.gethostname() else host
         self._passed = set[object]()
-
-    @property
-    def _is_test(self) -> bool:
-        return self._mq.backend.test is not None or self._mq.backend.eager is not None
 
     def check_server(self) -> None:
         """Refuse to move jobs from a shared database to a private server, as a process that lacks its URL would."""
-        if self._other_host and not self._is_test and self._mq.backend.connections.server.lacks_url:
+        if self._other_host and not is_test(self._mq) and self._mq.backend.connections.server.lacks_url:
             raise InvalidInputError(
                 f"the outbox's database is on {self._other_host}, but no server URL is in use, so its jobs would go to "
                 f"a server that only this machine sees: set {ENV_URL}, or {ENV_EMBEDDED}=1 if all processes run here"
@@ -49,7 +54,7 @@ class SetUpChecks:
         `theirs` must open a new connection with the outbox's settings. It runs in a new thread, which has no request or
         tenant. Unless the answers differ, neither is asked again for this `key`.
         """
-        if key in self._passed or self._is_test:
+        if key in self._passed or is_test(self._mq):
             return False
         answer = ours()
         try:

@@ -71,6 +71,11 @@ def empty_pool(engine: sa.Engine) -> None:
         engine.dispose(close=not engine.dialect.is_async)
 
 
+def is_in_transaction(bind: Bind) -> bool:
+    """Return whether a statement on `bind` would join a transaction that somebody else has begun."""
+    return isinstance(bind, sa.Connection) and bind.in_transaction()
+
+
 def autocommits(db: sa.Connection) -> bool:
     """Return whether the driver commits writes automatically. For SQLite, call this after a write."""
     if db.dialect.name == "sqlite":

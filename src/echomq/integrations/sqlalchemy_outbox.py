@@ -26,10 +26,11 @@ from echomq.app.jobs.resuming.session_writes import await_in_greenlet
 from echomq.app.time_arguments import Seconds
 from echomq.helpers.forks import on_preload
 from echomq.identity.errors import InvalidInputError
-from echomq.integrations.outbox_relay import (
+from echomq.integrations.outbox_relay import Relay
+from echomq.integrations.outbox_table import (
     BYTE_ORDER,
     SCHEMA_OF_TABLE,
-    Relay,
+    WITHOUT_SYNC,
     Table,
     check_database,
     forget_before,
@@ -43,12 +44,14 @@ from echomq.integrations.sqlalchemy_connections import (
     database_of,
     empty_pool,
     host_of,
+    is_in_transaction,
     nearest,
     on_new_connection,
     reading_committed,
     shares_open_transaction,
     would_autocommit,
 )
+from echomq.protocol.call import Plan
 from echomq.protocol.limits import MAX_ONCE_KEY
 
 R = TypeVar("R")
@@ -71,6 +74,12 @@ _ONCE: Final = sa.Table(
 )
 _INSERT: Final = _OUTBOX.insert()
 _SCHEMA: Final = sa.literal_column(SCHEMA_OF_TABLE, sa.Text)
+# Build the statements of every commit once, since that takes SQLAlchemy longer than running them.
+_INSERT_WITH_SCHEMA: Final = _INSERT.returning(_SCHEMA)
+_HAS_ID: Final = _OUTBOX.c.id.in_(sa.bindparam("ids", expanding=True))
+_READ: Final = sa.select(_OUTBOX.c.id, _OUTBOX.c.call).where(_HAS_ID)
+_DELETE: Final = _OUTBOX.delete().where(_HAS_ID)
+_DELETE_WITHOUT_SYNC: Final = _DELETE.where(sa.text(WITHOUT_SYNC))
 _CREATE_LOCK: Final = int.from_bytes(b"echomq")
 _WRITTEN_CONNECTIONS_KEY: Final = f"{__name__} connections"
 
@@ -85,6 +94,10 @@ _SAVEPOINT: Final = (
 _OTHER_DATABASE: Final = (
     "the session uses another database than the outbox's engine, so workers would not find the job: create an Outbox "
     f"for each database or, if the session has both, {_CHOOSE_BIND_HINT}"
+)
+_TWO_ONCE_TABLES: Final = (
+    "the session has binds for the outbox's database, but its default database has the table echomq_once too, so "
+    f"once() can't tell which of them commits the work: {_CHOOSE_BIND_HINT}"
 )
 _NO_TABLE: Final = (
     "echomq_outbox is not in the schema of the outbox's engine, so workers would not find the job, whatever the "
@@ -132,9 +145,9 @@ class Outbox:
     def add(self, session: Session | scoped_session[Any], call: CallOrFlow[R]) -> Job[R]:
         """Write a job in the session's transaction, and send it after the commit: `outbox.add(session, send.s("ada"))`.
 
-        The job is `absent` until it is sent. Its `after` and `expires` count from now, and its result is kept for at
-        least an hour. A flow's handle is that of its last job. Raises `InvalidInputError` for a debounce or `replace`,
-        and for a session whose rollback would keep the row, or whose rows no worker would find.
+        The job is `absent` until it is sent. Its `after` and `expires` count from now. Unless it has an `own_id`, its
+        result is kept for at least an hour. A flow's handle is that of its last job. Raises `InvalidInputError` for a
+        debounce or `replace`, and for a session whose rollback would keep the row, or whose rows no worker would find.
         """
         session = _blocking_session("add", session)
         job, text, is_new = self._relay.row_of(as_one("outbox", call, self._mq))
@@ -162,15 +175,11 @@ class Outbox:
         row = {"key": once_key(key), "added_at": datetime.now(UTC)}
         session = _blocking_session("once", session)
         binds = binds_for(session, _INSERT)
-        # Write the key to the database and schema that the session chooses. Otherwise the keys that are already
-        # recorded there would be ignored.
-        db = _connection(session, binds[0])
-        if binds[0] not in nearest(binds, self._engine.url) and _has_table(db, _ONCE, db.schema_for_object(_ONCE)):
-            self._relay.warn(
-                f"once() writes to the session's default database, not to the outbox's database: {_CHOOSE_BIND_HINT}"
-            )
-        else:
-            db = _connection(session, self._bind_among(binds))
+        if binds[0] not in nearest(binds, self._engine.url):
+            default = _connection(session, binds[0])
+            if _has_table(default, _ONCE, default.schema_for_object(_ONCE)):
+                raise InvalidInputError(_TWO_ONCE_TABLES)
+        db = _connection(session, self._bind_among(binds))
         self._check_autocommit(session, db, _ONCE, db.schema_for_object(_ONCE))
         return db.execute(_insert_if_new(db, _ONCE).returning(_ONCE.c.key), row).first() is not None
 
@@ -187,9 +196,9 @@ class Outbox:
         await self._arun(self._create_tables)
 
     def flush(self) -> int:
-        """Send every job in the outbox now, as workers do every five seconds. Return the number of rows sent.
+        """Send this app's jobs in the outbox now, as workers do every five seconds. Return the number of rows sent.
 
-        If the database or the server is down, its error is raised.
+        It raises if the database or the server is down, if the server evicts jobs, or without the right to delete.
         """
         return self._run("flush", partial(self._relay.flush, self._rows))
 
@@ -256,7 +265,8 @@ class Outbox:
         if self._schema is not None or db.dialect.name == "sqlite":
             db.execute(insert, row, execution_options=options)
             return self._schema
-        schema: str | None = db.scalar(insert.returning(_SCHEMA), row, execution_options=options)
+        insert = _INSERT_WITH_SCHEMA if insert is _INSERT else insert.returning(_SCHEMA)
+        schema: str | None = db.scalar(insert, row, execution_options=options)
         is_usual = schema in (None, self._engine.dialect.default_schema_name)
         if not is_usual and self._differs_for_workers(schema, db, lambda each: each.scalar(sa.select(_SCHEMA))):
             db.execute(_OUTBOX.delete().where(_OUTBOX.c.id == row["id"]), execution_options=options)
@@ -277,7 +287,7 @@ class Outbox:
     def _send_committed(self, bind: Bind, schema: str | None, jobs: Sequence[Job[object]]) -> None:
         # The session may have joined an outer transaction that is still open on the connection. In that case, send the
         # rows only in test mode, because a test never commits that transaction.
-        if not (isinstance(bind, sa.Connection) and bind.in_transaction()) or self._mq.backend.test is not None:
+        if not is_in_transaction(bind) or self._mq.backend.test is not None:
             self._relay.send_committed(_Rows(bind, schema, self._relay), jobs)
 
 
@@ -285,9 +295,9 @@ class _Rows(Table):
     def __init__(self, bind: Bind, schema: str | None, relay: Relay) -> None:
         self._bind, self._schema, self._relay = bind, schema, relay
 
-    def _execute(self, statement: sa.Executable) -> Sequence[Any]:
+    def _execute(self, statement: sa.Executable, **values: object) -> Sequence[Any]:
         with reading_committed(self._bind) as db:
-            result = db.execute(statement, execution_options=_in_schema(self._schema))
+            result = db.execute(statement, values, execution_options=_in_schema(self._schema))
             return result.all() if result.returns_rows else ()
 
     def ids_after(self, job_id: str, limit: int) -> Sequence[str]:
@@ -305,16 +315,23 @@ class _Rows(Table):
         return [row.id for row in self._execute(query)]
 
     def read(self, ids: Sequence[str]) -> dict[str, str]:
-        return {row.id: row.call for row in self._execute(_OUTBOX.select().where(_OUTBOX.c.id.in_(ids)))}
+        return {row.id: row.call for row in self._execute(_READ, ids=ids)}
 
     def delete(self, ids: Sequence[str]) -> None:
-        self._execute(_OUTBOX.delete().where(_OUTBOX.c.id.in_(ids)))
+        may_skip_sync = self._bind.dialect.name == "postgresql" and not is_in_transaction(self._bind)
+        self._execute(_DELETE_WITHOUT_SYNC if may_skip_sync else _DELETE, ids=ids)
 
     def send(self, mq: App, chunks: list[Chunk], record: Callable[[Sent], None]) -> None:
         if self._bind.dialect.is_async:
             await_in_greenlet(asend_batches(mq, chunks, record))
         else:
             super().send(mq, chunks, record)
+
+    def run(self, mq: App, plan: Plan[None]) -> None:
+        if self._bind.dialect.is_async:
+            await_in_greenlet(mq.arun(plan))
+        else:
+            super().run(mq, plan)
 
 
 def _send_added(session: Session, transaction: SessionTransaction) -> None:

@@ -11,9 +11,10 @@ from sqlalchemy import create_engine, text
 from sqlalchemy.orm import Session
 
 from echomq import Discard, EchoMQ, JobCancelled, Snooze, State, chain, jobs, mint
-from echomq.errors import EchoMQError, InvalidInputError, ServerError, StateError
+from echomq.errors import EchoMQError, InvalidInputError, NoResultError, ServerError, StateError
 from echomq.outbox import Outbox
 from echomq.protocol.keys import keys
+from echomq.protocol.verbs import flows
 from support.apps import burst
 from support.ways_to_send import WAYS
 
@@ -319,6 +320,52 @@ def test_outbox_row_that_is_sent_again_revives_nothing(mq, queue, remind, outbox
     assert ran == []
     (receipt,) = mq.connection().execute("KEYS", keys(queue).base + "receipt:*")
     assert (mq.connection().execute("TTL", receipt) > 3_600) == (option == "own_id" and shape != "job")
+
+
+SHAPES = {
+    "job": lambda call, other: call,
+    "flow": lambda call, other: chain(other.s(), call),
+    "flow across queues": lambda call, other: chain(other.options(queue=f"{other.queue}-other").s(), call),
+    "large flow": lambda call, other: chain(other.s(" " * flows._BYTES_PER_CALL), call),
+}
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("has_given_id", [False, True])
+def test_outbox_frees_an_own_id_with_its_result_but_remembers_the_row(
+    mq, queue, remind, booked, outbox, ran, shape, has_given_id
+):
+    call = booked.options(result_ttl=0, id=mint() if has_given_id else None).s("first")
+    row = committed(*outbox, SHAPES[shape](call, remind))
+    burst(mq)
+    assert (ran, mq.find("booking-17")) == (["first"], None)
+    with outbox[1].begin() as connection:
+        connection.execute(text("insert into echomq_outbox values (:id, :call, :added_at)"), row)
+    assert outbox[0].flush() == 1
+    committed(*outbox, booked.s("second"))
+    burst(mq)
+    assert ran == ["first", "second"]
+    receipts = mq.connection().execute("KEYS", keys(queue).base + "receipt:*")
+    assert [3_000 < mq.connection().execute("TTL", receipt) <= 3_600 for receipt in receipts] == [True, True]
+
+
+@pytest.mark.parametrize("first", ["cancelled", "completed"])
+def test_outbox_row_with_a_given_id_is_a_duplicate_of_any_job_with_that_id(mq, remind, booked, outbox, ran, first):
+    job = remind.options(id=mint()).enqueue()
+    job.cancel() if first == "cancelled" else burst(mq)
+    with Session(outbox[1]) as session, session.begin():
+        again = outbox[0].add(session, booked.options(id=job.id).s("again"))
+    burst(mq)
+    assert (again.id, ran) == (job.id, [])
+
+
+def test_handle_from_the_outbox_knows_whether_a_result_is_kept(mq, remind, booked, outbox):
+    with Session(outbox[1]) as session, session.begin():
+        kept, dropped = (outbox[0].add(session, job.options(result_ttl=0).s()) for job in (remind, booked))
+    with pytest.raises(NoResultError, match="result_ttl"):
+        dropped.get(0)
+    burst(mq)
+    assert kept.get(0) is None
 
 
 def test_outbox_row_with_another_functions_own_id_stays_until_the_id_is_free(mq, booked, outbox, ran, caplog):

@@ -24,6 +24,7 @@ class Receipt(msgspec.Struct, frozen=True, gc=False):
 
     job_id: str
     token: str
+    """Empty if the sender chose the id. Any job with that id is then this job."""
     since_ms: int | None = None
     """The earliest time at which the job can have been sent, or None if this is its first send."""
 
@@ -39,9 +40,9 @@ def new_token() -> str:
     return os.urandom(8).hex()
 
 
-def with_token(payload: bytes) -> bytes:
-    """Add a token to an envelope that has no expiry yet. Use it only for a job whose id EchoMQ mints."""
-    return b'%b,"receipt":"%b"}' % (payload[:-1], new_token().encode())
+def with_token(payload: bytes, *, has_given_id: bool = False) -> bytes:
+    """Add a token to an envelope that has no expiry yet."""
+    return b'%b,"receipt":"%b"}' % (payload[:-1], b"" if has_given_id else new_token().encode())
 
 
 def receipt_of(envelope: Mapping[str, msgspec.Raw], job_id: str, since_ms: int | None) -> Receipt | None:

@@ -21,7 +21,10 @@ from echomq.identity.minter import mint, wall_clock_ms
 from echomq.protocol.verbs.flows import OnDeath
 
 REMEMBER_MS: Final = 3_600_000
-"""The minimum `result_ttl` of a job stored with its id. A repeated send is detected only while the result is kept."""
+"""The minimum `result_ttl` of a job stored with its id. A repeated send is detected while the result is kept.
+
+A job with an own id keeps its `result_ttl`, because its result would hold that id. Its receipt lasts this long instead.
+"""
 
 # The options that are stored next to the envelope. `own_id` is among them although it is in the envelope too, so that a
 # version of EchoMQ without own ids rejects the stored call, instead of sending the job without its own id.
@@ -31,6 +34,7 @@ _OUTSIDE_ENVELOPE: Final = [
 _IN_ENVELOPE: Final = {option.name for option in OPTIONS if option.place is Place.ENVELOPE}
 
 _decode_members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+_decode_server: Final = msgspec.json.Decoder[str | None](str | None).decode
 
 
 class _Job(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -54,32 +58,39 @@ def can_store(job: Send) -> bool:
     return not job.options.newest_wins
 
 
-def store_call(job: Send, payload: bytes, minted: str = "") -> tuple[Send, str]:
+def store_call(job: Send, payload: bytes, minted: str = "", server: str | None = None) -> tuple[Send, str]:
     """Serialize a job as text. `payload` has no expiry yet. With `minted`, the job and its descendants have their ids.
 
-    Return (job, text). The returned job has an id, and a `result_ttl` of at least `REMEMBER_MS`.
+    `server` is the mark of the server that the job is for. Return (job, text). The returned job has an id, and the
+    `result_ttl` that it will run with.
     """
     if not can_store(job):
         raise InvalidInputError(
             f"job {job.name!r} cannot use debounce(...) or replace=True in the outbox, which may send jobs in any "
             "order: remove that option"
         )
-    if job.options.id is None:
-        payload = with_token(payload)
+    if job.options.id is None or job.options.own_id:
+        payload = with_token(payload, has_given_id=job.options.id is not None)
     if job.children and not minted and any_ordered([job]):
         job = with_ids(job)
     # Drop `lane_by`, because `lane` has already been derived from it.
     options = replace(job.options, id=job.options.id or minted or mint(), queue=job.queue, lane_by=None)
-    top = _stored(Planned(replace(job, options=options), payload))
+    job = replace(job, options=options)
+    top = _stored(Planned(job, payload))
+    if server is not None:  # in the envelope, because 0.13 rejects a row that has an unknown member elsewhere
+        top.envelope["server"] = msgspec.Raw(msgspec.json.encode(server))
     stored = _Stored(1, wall_clock_ms(), options=top.options, envelope=top.envelope, children=top.children)
-    job = replace(job, options=options, result_ttl_ms=max(job.result_ttl_ms, REMEMBER_MS))
-    return job, msgspec.json.encode(stored).decode()
+    return replace(job, result_ttl_ms=_result_ttl_ms(job)), msgspec.json.encode(stored).decode()
+
+
+def _result_ttl_ms(job: Send) -> int:
+    return max(job.result_ttl_ms, REMEMBER_MS) if job.options.id and not job.options.own_id else job.result_ttl_ms
 
 
 def _stored(planned: Planned) -> _Job:
     options = replace(planned.job.options, queue=planned.job.queue, lane_by=None)
     envelope = _decode_members(planned.payload)
-    if options.id and planned.job.result_ttl_ms < REMEMBER_MS:
+    if planned.job.result_ttl_ms < _result_ttl_ms(planned.job):
         envelope["result_ttl_ms"] = msgspec.Raw(b"%d" % REMEMBER_MS)
     return _Job(
         options={name: value for name in _OUTSIDE_ENVELOPE if (value := getattr(options, name)) is not None},
@@ -95,11 +106,12 @@ def load_call(text: str) -> tuple[Send, bytes]:
     try:
         stored = _decode_stored(text)
         job_id = stored.options.get("id", "")
+        server = _decode_server(stored.envelope.pop("server", b"null"))
         top = _loaded(stored, max(0, wall_clock_ms() - stored.added_ms), job_id)
-        options = replace(top.job.options, receipt=receipt_of(stored.envelope, job_id, stored.added_ms))
+        receipt = receipt_of(stored.envelope, job_id, stored.added_ms)
     except (msgspec.MsgspecError, InvalidInputError, RecursionError) as error:
         raise InvalidInputError(f"this version of EchoMQ cannot read the stored call: {cut(str(error))}") from None
-    return replace(top.job, options=options), top.payload
+    return replace(top.job, options=replace(top.job.options, receipt=receipt, added_for=server)), top.payload
 
 
 def _loaded(stored: _Job, waited_ms: int, job_id: str) -> Planned:

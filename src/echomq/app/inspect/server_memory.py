@@ -39,6 +39,11 @@ def memory_by_primary() -> Plan[dict[str, MemoryUse]]:
     return {address: _memory_use(info) for address, info in zip(homes, infos, strict=True) if "used_memory" in info}
 
 
+def memory_of(queues: Sequence[str]) -> Plan[Sequence[dict[str, str]]]:
+    """Return the `INFO memory` of each queue's server, which is empty if that server hides it."""
+    return together(_info(keys(queue).base) for queue in queues)
+
+
 def _info(home: str) -> Plan[dict[str, str]]:
     answer = yield from or_refusal(one(Call("survey memory", (), ("memory",), parse_info, command="INFO", home=home)))
     return {} if isinstance(answer, ServerError) else answer

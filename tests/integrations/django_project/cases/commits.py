@@ -196,6 +196,10 @@ class Refusals:
             assert (first.duplicate, second.duplicate, second.id) == (False, True, first.id)
             assert second.keeps_result
 
+    def test_send_under_an_id_and_an_own_id_of_an_earlier_transaction_is_a_duplicate(self):
+        send = transaction.atomic(note.options(id=mint(), own_id="own").enqueue)
+        assert [send("a").duplicate, send("a").duplicate] == [False, True]
+
     def test_handle_from_an_earlier_call_of_an_atomic_function_works_in_the_next(self):
         view = transaction.atomic(lambda work: work())
         job = view(lambda: note.enqueue("a"))

@@ -1,5 +1,6 @@
 """With the option "outbox"."""
 
+import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from dataclasses import replace
@@ -22,6 +23,7 @@ from echomq.django.models import OnceKey, OutboxRow
 from echomq.helpers.once import Once
 from echomq.identity.minter import Minter
 from echomq.telemetry import hub
+from support.postgres import NOTE_SYNCS
 from support.servers import wait_until
 
 
@@ -144,6 +146,57 @@ class WithCommits(Committing):
             tasks.echo.enqueue("swept")
         Worker(mq, burst=True, concurrency=1).run()
         assert tasks.ran == ["flushed", "swept"]
+
+    def test_a_commit_takes_an_old_row_along(self):
+        old = Minter(1, lambda: 1_790_000_400_000).mint()
+        with on_its_real_server(), mock.patch.object(_outbox._relay, "_take_along_at", 0):
+            with dying_after_the_commit():
+                outbox.add(connection, note.options(id=old).s("left"))
+            tasks.echo.enqueue("later")
+        drain()
+        assert tasks.ran == ["left", "later"]
+
+    def test_rows_of_another_server_are_sent_if_a_worker_could_import_their_job(self):
+        with on_its_real_server():
+            with dying_after_the_commit():
+                for _ in range(2):
+                    tasks.echo.enqueue(1)
+            for row, name in zip(
+                OutboxRow.objects.all(), ("shop.reports.monthly", "billing.tasks.charge"), strict=True
+            ):
+                call = json.loads(row.call)
+                call["envelope"] |= {"job": name, "server": "00000000"}
+                OutboxRow.objects.filter(id=row.id).update(call=json.dumps(call))
+            with self.assertLogs("echomq.outbox") as logs:
+                assert outbox.flush() == 1
+        assert "rows of job 'billing.tasks.charge' stay" in logs.output[0]
+
+    def test_replace_is_refused_by_add_and_otherwise_waits_in_memory(self):
+        moved = note.options(own_id="booking", replace=True).after(hours=1)
+        old = moved.enqueue("old")
+        with rolled_back():
+            moved.enqueue("rolled back")
+            with pytest.raises(InvalidInputError, match="replace=True in the outbox"):
+                outbox.add(connection, moved.s("refused"))
+        with transaction.atomic():
+            moved.enqueue("first")
+            new = moved.enqueue("second")
+            assert (old.state(), new.duplicate, OutboxRow.objects.count()) == ("scheduled", False, 0)
+            new_id = new.id
+        assert ([job.id for job in mq.enqueued()], old.state()) == ([new_id], "dead")
+
+    def test_only_a_delete_in_its_own_transaction_skips_the_sync(self):
+        if connection.vendor != "postgresql":
+            return
+        sql(NOTE_SYNCS)
+        self.addCleanup(sql, "drop table syncs; drop function note_sync cascade")
+        for _ in range(2):
+            tasks.echo.enqueue(1)
+        with transaction.atomic():
+            tasks.echo.enqueue(1)
+            outbox.flush()
+        settings = [setting for (setting,) in sql("select setting from syncs order by number")]
+        assert settings == ["INSERT on", "DELETE off"] * 2 + ["INSERT on", "DELETE on"]
 
     def test_an_ordered_backlog_is_sent_oldest_first(self):
         ids, added = Minter(1, iter(range(1_790_000_400_000, 1_800_000_000_000, 5_000)).__next__), []
