@@ -121,8 +121,7 @@ def test_process_that_may_not_delete_sends_only_its_own_rows(site, server):
     left = web.leave("mail") + web.leave("book", **ordered)
     with pytest.raises(sa.exc.DatabaseError, match="not authorized"):
         web.outbox.flush()
-    own = web.commit(web.mq.remote("mail").s())
-    own += web.commit(web.mq.remote("book", **ordered | {"lane": "18"}).s())
+    own = web.commit(web.mq.remote("mail").s(), web.mq.remote("book", **ordered | {"lane": "18"}).s())
     behind = web.commit(web.mq.remote("book", **ordered).s())
     assert [job.state() for job in (*left, *own, *behind)] == ["absent", "absent", "pending", "pending", "absent"]
     assert site(server.url).outbox.flush() == 5
