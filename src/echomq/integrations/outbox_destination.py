@@ -54,7 +54,7 @@ class Destination:
         )
 
     def _knows(self, name: str) -> bool:
-        if self._import_job is not None and self._mq.names.get(name) is None:
+        if self._import_job is not None:
             self._import_job(name)
         return self._mq.names.get(name) is not None or name in self._mq.internal_remotes
 

@@ -362,6 +362,9 @@ def test_outbox_row_with_a_given_id_is_a_duplicate_of_any_job_with_that_id(mq, r
 def test_handle_from_the_outbox_knows_whether_a_result_is_kept(mq, remind, booked, outbox):
     with Session(outbox[1]) as session, session.begin():
         kept, dropped = (outbox[0].add(session, job.options(result_ttl=0).s()) for job in (remind, booked))
+        outbox[0].add(session, chain(remind.options(result_ttl=0).s(), booked.options(own_id="flow").s()))
+        flow_row = session.scalar(text("select call from echomq_outbox order by id desc"))
+    assert '"result_ttl_ms":3600000' not in flow_row  # a child has no stored id, so its result would prove nothing
     with pytest.raises(NoResultError, match="result_ttl"):
         dropped.get(0)
     burst(mq)

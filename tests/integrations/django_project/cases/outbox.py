@@ -167,6 +167,7 @@ class WithCommits(Committing):
                 call = json.loads(row.call)
                 call["envelope"] |= {"job": name, "server": "00000000"}
                 OutboxRow.objects.filter(id=row.id).update(call=json.dumps(call))
+            assert "shop.reports.monthly" not in mq.names
             with self.assertLogs("echomq.outbox") as logs:
                 assert outbox.flush() == 1
         assert "rows of job 'billing.tasks.charge' stay" in logs.output[0]

@@ -18,6 +18,7 @@ def connect():
     outbox=lambda app: [app.say.s("x"), app.say_in_b.s("y")],
     outbox_flow=lambda app: [chain(app.say.s("x"), app.say_in_b.s("y"))],
     outbox_key=lambda app: [app.say.options(dedup="k").s("x"), app.say_in_b.s("y")],
+    outbox_own_id=lambda app: [app.say.options(own_id="k", result_ttl=0).s("x"), app.say_in_b.s("y")],
 )
 def committed_rows_run_once(world, calls):
     def commit(app):
