@@ -20,7 +20,7 @@ def names(kind: Any) -> set[str]:
 
 def test_options_table_matches_the_typed_dicts_option_classes_and_cli_flags() -> None:
     assert SendOptionsDict.__annotations__.keys() == BY_KEYWORD.keys()
-    assert names(SendOptions) - {"before_hooks", "receipt"} == {each.name for each in OPTIONS}
+    assert names(SendOptions) - {"before_hooks", "receipt", "aliases", "added_for"} == {each.name for each in OPTIONS}
     on_jobs = {keyword for keyword, each in BY_KEYWORD.items() if each.uses & (Use.JOB | Use.CODE)}
     assert JobOptionsDict.__annotations__.keys() & BY_KEYWORD.keys() == on_jobs | names(Callbacks) - {"options"}
     assert {each.name for each in OPTIONS if Use.CODE in each.uses} <= names(JobOptions)

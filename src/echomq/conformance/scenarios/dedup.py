@@ -64,13 +64,14 @@ def _own_id_replace(scene: ScenarioQueue) -> None:
         scene.expect("the reply", admitted, Admitted(Admission.ADMITTED, job_id))
         return job_id
 
+    key = scene.key("id:order")
     waiting, running = send(), send()
     scene.expect("the state of a replaced job that was pending", scene.field(waiting, "state"), b"dead")
     token, last = scene.claim().token, send()
     reason = f"cancelled: replaced by {last}".encode()
     scene.expect("the request to a replaced job that is active", scene.field(running, "cancel"), reason)
     scene.run(jobs.complete(scene.queue, running, token))
-    scene.expect("the holder of the own id", scene.run(admission.holder_of(scene.queue, "order")), last)
+    scene.expect("the holder of the own id", scene.raw("GET", key), last.encode())
 
 
 @scenario(
