@@ -6,7 +6,7 @@ import asyncio
 import os
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, nullcontext
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeGuard, TypeVar
 
 import sqlalchemy as sa
 from sqlalchemy import util
@@ -71,7 +71,7 @@ def empty_pool(engine: sa.Engine) -> None:
         engine.dispose(close=not engine.dialect.is_async)
 
 
-def is_in_transaction(bind: Bind) -> bool:
+def is_in_transaction(bind: Bind) -> TypeGuard[sa.Connection]:
     """Return whether a statement on `bind` would join a transaction that somebody else has begun."""
     return isinstance(bind, sa.Connection) and bind.in_transaction()
 
@@ -147,7 +147,7 @@ def reading_committed(bind: Bind) -> Generator[sa.Connection]:
 
     If `bind` is a connection that is already in a transaction, as in a test, it is yielded unchanged.
     """
-    if isinstance(bind, sa.Connection) and bind.in_transaction():
+    if is_in_transaction(bind):
         yield bind
         return
     is_engine = isinstance(bind, sa.Engine)

@@ -10,7 +10,7 @@ import pytest
 from sqlalchemy import create_engine, text
 from sqlalchemy.orm import Session
 
-from echomq import Discard, EchoMQ, JobCancelled, Snooze, State, chain, jobs, mint
+from echomq import Discard, EchoMQ, JobCancelled, Snooze, State, chain, current_job, jobs, mint
 from echomq.errors import EchoMQError, InvalidInputError, NoResultError, ServerError, StateError
 from echomq.outbox import Outbox
 from echomq.protocol.keys import keys
@@ -202,6 +202,15 @@ def test_replace_asks_a_running_job_to_stop(mq, queue, booked):
     assert (mq.find("booking-17").id, new.state()) == (new.id, State.PENDING)
 
 
+def test_replace_cancels_a_job_that_waits_to_resume(mq):
+    nap = mq.job(name="nap")(lambda: current_job().sleep("night", 3_600)).options(own_id="nap", replace=True)
+    old = nap.enqueue()
+    burst(mq)
+    assert old.state() is State.SCHEDULED
+    new = nap.enqueue()
+    assert (old.info().error, new.state()) == (f"cancelled: replaced by {new.id}", State.PENDING)
+
+
 def test_replace_cancels_a_snoozed_job_in_eager_mode(mq):
     @mq.job
     def poll() -> None:
@@ -357,6 +366,15 @@ def test_outbox_row_with_a_given_id_is_a_duplicate_of_any_job_with_that_id(mq, r
         again = outbox[0].add(session, booked.options(id=job.id).s("again"))
     burst(mq)
     assert (again.id, ran) == (job.id, [])
+
+
+def test_new_row_under_the_given_id_of_a_dropped_duplicate_is_sent(mq, booked, outbox, ran):
+    holder, given = booked.enqueue("holder"), booked.options(id=mint())
+    committed(*outbox, given.s("duplicate"))
+    holder.cancel()
+    committed(*outbox, given.s("new"))
+    burst(mq)
+    assert ran == ["new"]
 
 
 def test_handle_from_the_outbox_knows_whether_a_result_is_kept(mq, remind, booked, outbox):

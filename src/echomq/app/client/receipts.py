@@ -17,6 +17,8 @@ import msgspec
 from echomq.protocol.verbs.admission import Options
 
 _log: Final = logging.getLogger("echomq")
+_GIVEN_ID: Final = "-"
+"""Begins the token of a job whose sender chose its id."""
 
 
 class Receipt(msgspec.Struct, frozen=True, gc=False):
@@ -24,9 +26,13 @@ class Receipt(msgspec.Struct, frozen=True, gc=False):
 
     job_id: str
     token: str
-    """Empty if the sender chose the id. Any job with that id is then this job."""
     since_ms: int | None = None
     """The earliest time at which the job can have been sent, or None if this is its first send."""
+
+    @property
+    def has_given_id(self) -> bool:
+        """Whether the sender chose the id. Any job with that id is then this job."""
+        return self.token.startswith(_GIVEN_ID)
 
     @property
     def options(self) -> Options:
@@ -42,7 +48,8 @@ def new_token() -> str:
 
 def with_token(payload: bytes, *, has_given_id: bool = False) -> bytes:
     """Add a token to an envelope that has no expiry yet."""
-    return b'%b,"receipt":"%b"}' % (payload[:-1], b"" if has_given_id else new_token().encode())
+    token = _GIVEN_ID + new_token() if has_given_id else new_token()
+    return b'%b,"receipt":"%b"}' % (payload[:-1], token.encode())
 
 
 def receipt_of(envelope: Mapping[str, msgspec.Raw], job_id: str, since_ms: int | None) -> Receipt | None:

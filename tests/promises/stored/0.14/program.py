@@ -4,7 +4,7 @@ program.py write   made the data and outbox.sql beside this file, once, with Ech
 program.py read    is run with each later version on a copy of them
 
 Both work in the folder $ECHOMQ_HOME, so the copy is a server that has moved. It holds jobs that were replaced, and
-outbox rows that name their server: with an own id, with an empty token, of another app and of a test. What waits or is
+outbox rows that name their server: with an own id, with a given id, of another app and of a test. What waits or is
 kept, is so until January 2047.
 """
 

@@ -1,7 +1,7 @@
 -- A receipt records that a stored call was admitted, so that any process can tell a repeated send from another job with
 -- the same id (protocol §1). For the client's side, see app/client/receipts.py. These functions take a job's options:
 -- `receipt` is `<the call's original id>:<token>`, and `receipt_since` is the earliest time at which the call can have
--- been sent. A first try has no `receipt_since`. If the sender chose the id, the token is empty.
+-- been sent. A first try has no `receipt_since`. If the sender chose the id, the token begins with `-`.
 -- @include read_row
 -- @include now
 local RECEIPT_MS, OWN_ID_RECEIPT_MS, LONGEST_RECEIPT_MS = 600000, 3600000, 86400000
@@ -21,8 +21,10 @@ end
 -- For a call that has no receipt and whose id is taken, return whether the id is certainly another job's. A job that
 -- still has a row is recognized by the token in its payload, even if it was sent without a receipt.
 local function is_another_job(id, options)
-  local row, token = read_row(id, 'payload'), string.sub(options.receipt, #id + 2)
-  if not row then return token ~= '' and proof_ms(id, options) > 0 end
+  local token = string.sub(options.receipt, #id + 2)
+  if string.sub(token, 1, 1) == '-' then return false end
+  local row = read_row(id, 'payload')
+  if not row then return proof_ms(id, options) > 0 end
   return not string.find(row[1] or '', token, 1, true)
 end
 
