@@ -77,5 +77,6 @@ class DeadJobs:
     def work(self) -> tuple[str, ...]:
         """End the outage, run whatever has been retried, and return the names of all jobs that have succeeded."""
         self._is_down = False
+        self.mq.inspect.jobs(state="scheduled").promote()  # a cancelled job gets its delay back
         burst(self.mq)
         return tuple(sorted(self._ran))

@@ -356,9 +356,10 @@ class JobSearch:
     def retry(self) -> int:
         """Run all matching dead jobs again, and return how many. The dead jobs in their flows are retried too.
 
-        It skips cancelled and expired jobs, and the other jobs of their flows, and logs how many. To run them, at once
-        even if they were delayed, search with an `error` that matches the cancellation or expiry: `"cancelled"`,
-        `"expired"` or the reason that was given. Matching only an earlier failure of such a job is not enough.
+        It skips cancelled and expired jobs, and the other jobs of their flows, and logs how many. To run them, search
+        with an `error` that matches the cancellation or expiry: `"cancelled"`, `"expired"` or the reason that was
+        given. Matching only an earlier failure of such a job is not enough. A job that was cancelled during its delay
+        gets the rest of that delay.
 
         If a schedule has `overlap` or `after_end`, only its oldest dead run is retried, and none while it has an
         unfinished run. The log says how many stay dead. Call `retry()` again when that run has ended.

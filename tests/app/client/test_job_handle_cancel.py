@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
@@ -12,10 +12,13 @@ import pytest
 from echomq import (
     Cancellation,
     Cancelled,
+    Dedup,
     EchoMQ,
     Fixed,
     InvalidInputError,
+    Snooze,
     State,
+    chain,
     current_job,
     jobs,
     metrics,
@@ -245,3 +248,51 @@ def test_cancelled_failed_job_keeps_its_error_and_is_no_longer_a_failure(mq: Ech
     assert job.info().error == f"cancelled: refunded, after {error}"
     assert mq.inspect.jobs(state="failed").count() == 0
     assert mq.connection().execute("EXISTS", keys(queue).metrics_died) == 0
+
+
+@pytest.mark.parametrize("reason", ["cancelled", "by mistake"])
+@pytest.mark.parametrize("kind", ["after", "at", "in a lane", "debounced", "snoozed", "parent at", "parent after"])
+def test_retry_gives_a_job_that_was_cancelled_during_its_delay_the_rest_of_it(mq: EchoMQ, kind, reason) -> None:
+    month = timedelta(days=30)
+    work = mq.job(name="work")(lambda snooze=False: Snooze(month) if snooze else None)
+    when = datetime.now(UTC) + month
+    job = {
+        "after": work.after(month).enqueue,
+        "at": work.at(when).enqueue,
+        "in a lane": work.options(lane="acme").after(month).enqueue,
+        "debounced": work.debounce("key", month).enqueue,
+        "snoozed": lambda: work.enqueue(True),
+        "parent at": lambda: chain(work.s(), work.at(when).s()).enqueue().job,
+        "parent after": lambda: chain(work.s(), work.after(month).s()).enqueue().job,
+    }[kind]()
+    if kind == "snoozed":
+        burst(mq)
+    job.cancel(reason)
+    if kind.startswith("parent"):
+        assert job.retry()
+        assert job.state() is State.AWAITING_CHILDREN
+        job.cancel(reason)
+        burst(mq)  # its child completes
+    assert job.retry()
+    info = job.info()
+    assert info.state is State.SCHEDULED
+    assert abs(info.due - when) < timedelta(minutes=5)
+
+
+def test_retry_does_not_restore_a_backoff(mq: EchoMQ) -> None:
+    job = mq.job(name="work", backoff=3_600)(lambda: 1 / 0).enqueue()
+    burst(mq)
+    job.cancel()
+    assert job.retry()
+    assert job.state() is State.PENDING
+
+
+def test_retried_follower_does_not_wait_for_the_lease_of_the_job_that_it_followed(mq: EchoMQ, queue: str) -> None:
+    work = mq.job(name="work")(lambda: None).options(dedup=Dedup("key", replace=True))
+    work.enqueue()
+    mq.run(jobs.claim(queue, lease_ms=3_600_000))
+    follower = work.enqueue()
+    assert follower.state() is State.SCHEDULED
+    follower.cancel()
+    assert follower.retry()
+    assert follower.state() is State.PENDING

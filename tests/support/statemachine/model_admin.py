@@ -159,9 +159,12 @@ class AdminModel(FlowModel):
             row.dedup = None
         elif row.dedup is not None and self.claims.get(row.dedup, ("", False))[0] != job_id:
             self.claims[row.dedup] = job_id, False
+        keeps_delay = (row.last_error or b"").startswith(b"cancelled") and row.failures is None
         row.last_error = row.stalled = row.failures = row.died = row.cancel = None
         if job_id in self.books and self.books[job_id].left:
             row.state = "awaiting_children"
+        elif keeps_delay and row.due_ms > self.now.high:
+            self.to_schedule(job_id, Span.at(row.due_ms))
         else:
             self.to_place(job_id)
         return True
