@@ -23,6 +23,8 @@ FIELD_PREFIX: Final = "m:"
 """The prefix of a row's memo fields. The rest of the field name is the entry's name."""
 OWN_PREFIX: Final = "sent:"
 """The prefix of EchoMQ's internal entries. Users don't see them, and they don't count towards any limit."""
+DIFFERED: Final = OWN_PREFIX + "differed:"
+"""The entry of a job that dies because the calls of a gather have other values. A retry of the dead job deletes it."""
 
 _PAGE: Final = 250
 _PAGE_BYTES: Final = 256 * 1024

@@ -1,14 +1,14 @@
 """Pairs the calls of a resumed `gather` with the children that an earlier run has sent, whatever their order.
 
-A call is identified by its fingerprint (protocol §15). The fingerprint has three parts, ordered from the most
-significant (the job and its arguments) to the least (the order of lists, which may be accidental).
+A call is identified by its fingerprint (protocol §15). Its first three parts go from the most significant (the job and
+its arguments) to the least (the order of lists, which may be accidental). The fourth is for calls that can't be paired.
 """
 
 from __future__ import annotations
 
 from base64 import urlsafe_b64encode
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from hashlib import sha256
 from typing import Any, Final, cast
 
@@ -19,7 +19,8 @@ from echomq.app.payload.encoding import decode, decode_body
 
 _FIRST_PART_CHARS: Final = 12
 _OTHER_PART_CHARS: Final = 4
-"""The length in characters of a fingerprint's second part, and of its third part."""
+"""The length in characters of a fingerprint's second, third and fourth part."""
+_FORM: Final = slice(_FIRST_PART_CHARS + 2 * _OTHER_PART_CHARS, None)
 _MAX_SORT_DEPTH: Final = 32
 """The maximum nesting depth at which lists in an argument are sorted."""
 
@@ -27,18 +28,17 @@ _encode: Final = msgspec.json.Encoder(order="sorted").encode
 
 
 def fingerprint(*calls: Bound[Any]) -> str:
-    """Return a call's fingerprint, which consists of three hashes. For a flow, pass all of its calls.
+    """Return a call's fingerprint, which consists of four hashes. For a flow, pass all of its calls.
 
     The first hash covers the job's name and arguments, ignoring the order of lists. The second covers the queue, the
-    lane and the `meta` that the caller gave. The third covers the order of lists and the unset fields of models.
+    lane and the `meta` that the caller gave. The third covers the order of lists and the unset fields of models. The
+    fourth covers the call's *form*: the job's name, the number of arguments, and the names of keywords and fields.
     """
-    identity, routing, order = (b"\n".join(part) for part in zip(*map(_parts, calls), strict=True))
-    return (
-        _digest(identity, _FIRST_PART_CHARS) + _digest(routing, _OTHER_PART_CHARS) + _digest(order, _OTHER_PART_CHARS)
-    )
+    identity, *others = (b"\n".join(part) for part in zip(*map(_parts, calls), strict=True))
+    return _digest(identity, _FIRST_PART_CHARS) + "".join(_digest(part, _OTHER_PART_CHARS) for part in others)
 
 
-def _parts(call: Bound[Any]) -> tuple[bytes, bytes, bytes]:
+def _parts(call: Bound[Any]) -> tuple[bytes, ...]:
     sent = decode(call.encoded)
     if sent.codec is not None and (codec := call.job.mq.codecs.get(sent.codec)) is not None:
         sent = decode_body(sent, codec)  # hash the plaintext, since encryption gives different bytes each time
@@ -47,6 +47,7 @@ def _parts(call: Bound[Any]) -> tuple[bytes, bytes, bytes]:
         b",".join([sent.job.encode(), *map(_unordered, arguments)]),
         _encode([call.queue, call.options.lane, (call.options.before_hooks or call.options).meta]),
         _encode([*arguments, sent.unset] if sent.unset else arguments),
+        _encode([sent.job, *(sorted(set(_field_names(argument))) for argument in arguments)]),
     )
 
 
@@ -64,6 +65,26 @@ def paired(sent: Sequence[str], now: Sequence[str]) -> list[int] | None:
         if len(places) == len(now):
             return [places[index] for index in range(len(now))]
     return None
+
+
+def has_other_values(sent: Sequence[str], now: Sequence[str]) -> bool:
+    """Whether a call differs from the one sent in its place, but has a form that was sent. Others mean new code."""
+    forms = {digest[_FORM] for digest in sent}
+    return any(
+        digest[:_FIRST_PART_CHARS] != before[:_FIRST_PART_CHARS] and digest[_FORM] in forms
+        for before, digest in zip(sent, now, strict=True)
+    )
+
+
+def _field_names(value: object) -> Iterator[str]:
+    """Yield the keys of a value's dicts at any depth, except those that can only be data, such as ids and dates."""
+    unread: list[Any] = [value]
+    for part in unread:
+        if isinstance(part, dict):
+            yield from filter(str.isidentifier, cast("dict[str, object]", part))
+            unread += part.values()
+        elif isinstance(part, list):
+            unread += part
 
 
 def _digest(data: bytes, characters: int) -> str:
