@@ -373,9 +373,14 @@ result = tasks.echo.using(queue_name="mail").enqueue("secret")
 found = tasks.echo.get_result(result.id)
 attempts = mq.jobs["shop.tasks.fails"].defaults.max_attempts
 print(found.args, found.task.queue_name, attempts, "echomq.runtime" in sys.modules)
+
+from django.tasks import task
+@task(backoff=[1, 2, 3])
+def listed(): ...
+print(mq.jobs[listed.module_path].defaults.max_attempts)
 """
     done = in_project("-c", program, MORE_SETTINGS=settings)
-    assert done.stdout == "['secret'] mail 2 False\n", done.stderr
+    assert done.stdout == "['secret'] mail 2 False\n4\n", done.stderr
 
 
 @pytest.mark.slow

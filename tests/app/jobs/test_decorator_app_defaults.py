@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -48,6 +49,31 @@ def test_default_on_dead_runs_for_every_dead_job_except_itself(server: Server) -
 def test_option_conflict_error_mentions_the_app_default() -> None:
     with pytest.raises(InvalidInputError, match="the app's default"):
         EchoMQ("valkey://127.0.0.1", max_attempts=1).job(retry_on=OSError)
+
+
+@pytest.mark.parametrize("is_batch", [False, True])
+@pytest.mark.parametrize(
+    ("of_app", "own", "attempts"),
+    [
+        ({"max_attempts": 1}, {"backoff": [30, 120, 600]}, 4),
+        ({"max_attempts": 1}, {"backoff": (30,), "retry_on": OSError}, 2),
+        ({"max_attempts": 9}, {"backoff": [30, 120]}, 9),
+        ({"max_attempts": 2}, {"backoff": 30}, 2),
+        ({"max_attempts": 1}, {"backoff": [30, 120], "max_attempts": 1}, 1),
+        ({"max_attempts": 1}, {"backoff": 30, "max_attempts": 1}, 1),
+        ({"max_attempts": 1, "backoff": [30, 120]}, {"backoff": None}, 1),
+        ({"max_attempts": 1}, {"backoff": 0}, None),
+        ({"max_attempts": 1}, {"backoff": lambda _: 0}, None),
+    ],
+)
+def test_apps_max_attempts_never_cuts_a_jobs_own_backoff(of_app, own, attempts, is_batch) -> None:
+    mq = EchoMQ("valkey://127.0.0.1", **of_app)
+    decorator = partial(mq.batch, queue="rows", size=2) if is_batch else mq.job
+    if attempts is None:
+        with pytest.raises(InvalidInputError, match=r"backoff .* max_attempts=1: give the job its own max_attempts"):
+            decorator(**own)
+    else:
+        assert decorator(name="work", **own)(lambda rows: None).defaults.max_attempts == attempts
 
 
 def fails_to_alert(failure: Failure) -> None:

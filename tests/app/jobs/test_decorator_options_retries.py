@@ -69,25 +69,25 @@ def test_max_attempts_and_backoff_each_keep_their_default_when_the_other_is_set(
 @pytest.mark.parametrize(
     ("backoff", "line"),
     [
-        (Fixed(30), "Fixed(timedelta(seconds=30))"),
-        (copy.deepcopy(Fixed(30)), "Fixed(timedelta(seconds=30))"),
-        (Exponential(2, 60), "Exponential(timedelta(seconds=2), timedelta(seconds=60))"),
-        (Exponential(timedelta(seconds=1), 9_000), "Exponential(timedelta(seconds=1), timedelta(seconds=9000))"),
-        (Jitter(Jitter(Fixed(30))), "Fixed(timedelta(seconds=30))"),
-        (lambda failures: 30 * failures, "return timedelta(seconds=...)"),
-        (Jitter(lambda failures: 0.5), "return timedelta(seconds=...)"),
+        (Fixed(30), "Fixed(timedelta(milliseconds=30))"),
+        (copy.deepcopy(Fixed(30)), "Fixed(timedelta(milliseconds=30))"),
+        (Exponential(2, 60), "Exponential(timedelta(milliseconds=2), timedelta(milliseconds=60))"),
+        (Exponential(timedelta(seconds=1), 9_000), "Exponential(timedelta(seconds=1), timedelta(milliseconds=9000))"),
+        (Jitter(Jitter(Fixed(30))), "Fixed(timedelta(milliseconds=30))"),
+        (lambda failures: 30 * failures, "return timedelta(milliseconds=...)"),
+        (Jitter(lambda failures: 0.5), "return timedelta(milliseconds=...)"),
     ],
 )
 def test_plain_number_in_a_policy_is_refused_with_the_line_to_write(backoff, line: str) -> None:
     for define in (EchoMQ, EchoMQ().job):
-        with pytest.raises(JobDefinitionError, match=re.escape(f"write `{line}`, or") + r".*timedelta\(milliseconds="):
+        with pytest.raises(JobDefinitionError, match=re.escape(f"write `{line}`, or") + r".*timedelta\(seconds="):
             define(backoff=backoff)
 
 
 def test_function_that_returns_a_number_only_later_gets_the_default_delay(monkeypatch, caplog) -> None:
     monkeypatch.setattr(random, "randint", min)
     assert delays({"backoff": lambda failures: [0, 30, 5 * MS][failures - 1], "max_attempts": 4}, {}) == [0, 2_000, 5]
-    assert caplog.text.count("write `return timedelta(seconds=...)`") == 1
+    assert caplog.text.count("write `return timedelta(milliseconds=...)`") == 1
 
 
 def test_function_that_needs_a_running_job_is_accepted() -> None:

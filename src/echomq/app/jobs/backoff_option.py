@@ -33,6 +33,18 @@ def default_attempts(backoff: object) -> int:
     return max(3, len(backoff) + 1) if _is_list(backoff) else MAX_ATTEMPTS
 
 
+def attempts_under_app(backoff: object, of_app: int) -> int:
+    """Return the `max_attempts` of a job that has a `backoff` of its own, given the app's `max_attempts`."""
+    if _is_list(backoff):
+        return max(of_app, len(backoff) + 1)
+    if of_app == 1:
+        raise JobDefinitionError(
+            "backoff has no effect with the app's max_attempts=1: give the job its own max_attempts, or list its "
+            "delays, as in backoff=[10, 60, 300]"
+        )
+    return of_app
+
+
 def checked_backoff(given: Policy | Seconds | Sequence[Seconds] | None) -> Policy:
     """Return the policy for any form of the option."""
     if given is None:
@@ -93,6 +105,6 @@ def _no_unit_error(code: str, *delays: object) -> JobDefinitionError:
         return code.format(", ".join(spans).replace("datetime.", ""))
 
     return JobDefinitionError(
-        f"a policy or function in backoff needs timedeltas, not plain numbers: write `{line('seconds')}`, or "
-        f"`{line('milliseconds')}` if you mean milliseconds"
+        f"a policy or function in backoff needs timedeltas, not plain numbers: write `{line('milliseconds')}`, or "
+        f"`{line('seconds')}` if you mean seconds"
     )
