@@ -489,3 +489,23 @@ def test_invalid_per_send_callback_is_refused_by_options(mq: EchoMQ) -> None:
         work.options(on_success=work.s())
     with pytest.raises(JobDefinitionError, match="which must take one argument, a Failure"):
         work.options(on_dead=work)
+
+
+@pytest.mark.parametrize("mode", ["a drain", "eager mode"])
+@pytest.mark.parametrize("option", ["on_dead", "on_failure", "on_success"])
+def test_callback_does_not_run_for_a_job_that_it_has_led_to(server: Server, caplog, option: str, mode: str) -> None:
+    mq, ran = EchoMQ(max_attempts=1), []
+
+    def work(record: Any) -> None:
+        ran.append(current_job().name)
+        if option != "on_success" and len(ran) < 10:
+            raise ConnectionError
+
+    ring = {"charge": "mail", "mail": "text", "text": "page", "page": "old.mail"}
+    for name, callback in ring.items():
+        mq.job(name=name, aliases=[f"old.{name}"], **{option: callback})(work)
+    with mq.eager() if mode == "eager mode" else mq.testing(server.url):
+        mq.jobs["charge"].enqueue({"type": "card", "id": "17", "attempt": 1, "name": "text", "args": []})
+        mq.drain_blocking(timeout=20)
+    assert ran == list(ring)
+    assert "its callback old.mail has led to this job" in caplog.text

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
@@ -146,6 +147,11 @@ class CallbackFactory:
         """Build the callback job whose argument is `record`. If that fails, log the error and return None."""
         if (name := chosen.name) is None:
             return None
+        if self._current_name(name) in map(self._current_name, _earlier_jobs(record)):
+            log.error(
+                "job %s: its callback %s has led to this job, so it does not run again", record.id, one_line(name)
+            )
+            return None
         try:
             return self._build_callback(name, chosen.options, record)
         except JobDefinitionError as error:
@@ -156,6 +162,9 @@ class CallbackFactory:
             why = reason_without_value(error.__cause__ if isinstance(error.__cause__, Exception) else error)
             log.error("job %s: could not enqueue its callback %s: %s", record.id, one_line(name), why)
             return None
+
+    def _current_name(self, name: str) -> str:
+        return name if (job := self._jobs.get(name)) is None else job.name
 
     def _build_callback(self, name: str, given: Any, record: Success | Failure) -> Callback:
         # `job` is None if this app lacks the callback's function. Another worker may have it, as in a rolling deploy.
@@ -188,6 +197,18 @@ class CallbackFactory:
             return Callback(mint(), with_token(payload), {"priority": str(MAX_PRIORITY), **_MINTED})
         payload = options.with_expiry(payload, self._now_ms(record.queue))
         return AppCallback(mint(), payload, {**options.for_server, **_MINTED}, job=Send(name, queue, options, 0))
+
+
+def _earlier_jobs(record: Success | Failure) -> Iterator[str]:
+    """If the job of `record` is a callback, yield the names of the jobs that have led to it, from its argument."""
+    args: object = record.args
+    while True:
+        match args:
+            case [{"type": "success" | "failure", "id": str(), "attempt": int(), "name": str(name)}]:
+                yield name
+                args = cast("list[dict[str, object]]", args)[0].get("args")
+            case _:
+                return
 
 
 def _choose_callback(keyword: str, envelope: Envelope, own: Callbacks) -> _CallbackChoice:
