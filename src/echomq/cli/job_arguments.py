@@ -15,7 +15,6 @@ import msgspec
 
 from echomq.app.payload.exact_decimals import with_all_digits
 from echomq.app.payload.signature import Arguments, Parameter
-from echomq.cli import output
 from echomq.cli.file_text import file_text
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.validation import MAX_PAYLOAD
@@ -27,6 +26,8 @@ _MAX_FILE_SIZE_FACTOR: Final = 16
 A file may be larger than the payload, because its indentation and escapes are not sent.
 """
 _PIECE_BYTES: Final = 1 << 20
+_TAGGED: Final = re.compile(r"\s*(\[[^\[\]]*\]:?\s*)+(?<=\s)[^\s\[\]{},]")
+"""Text after a tag in brackets, such as `[db1] disk full`, which nobody means as JSON."""
 
 
 @dataclass(frozen=True)
@@ -135,8 +136,11 @@ def _value(arguments: Arguments, place: int | str, given: str | _File) -> object
         except Exception as error:  # noqa: BLE001  (a model's own checks may raise anything)
             why = str(error) if not why or isinstance(reading, dict | list) else why
             continue
-        if mistake and isinstance(reading, str) and parameter.convert is None:
-            output.warn(f"{label} will be sent as text, because it is not valid JSON: {mistake}")
+        if mistake and isinstance(reading, str) and parameter.convert is None and not _TAGGED.match(text):
+            raise InvalidInputError(
+                f"{label} is not valid JSON: {mistake}; if it is text, annotate the parameter as str, or send it as a "
+                "JSON string in double quotes"
+            )
         return value
     if mistake:
         raise InvalidInputError(f"{label} does not match its type annotation as text, and is not valid JSON: {mistake}")
