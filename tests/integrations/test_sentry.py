@@ -302,6 +302,80 @@ def test_scope_data_set_by_a_batch_function_does_not_leak_to_other_jobs(start_se
     assert done.stdout.splitlines() == ["other None"] * 2, done.stderr
 
 
+WITHOUT_MIDDLEWARE = """
+import logging, os, sentry_sdk
+from echomq import EchoMQ, Worker, current_job
+
+class Printing(sentry_sdk.Transport):
+    def capture_envelope(self, envelope):
+        if event := envelope.get_event():
+            crumbs = [each["message"] for each in event["breadcrumbs"]["values"]]
+            os.write(1, f"{event['message']} {event.get('user')} {crumbs} {event['tags']}{os.linesep}".encode())
+
+sentry_sdk.init(dsn="http://key@127.0.0.1/1", transport=Printing, auto_enabling_integrations=False)
+sentry_sdk.set_tag("region", "north")
+logging.basicConfig(level=logging.INFO)
+mq = EchoMQ()
+
+def work(*_):
+    sentry_sdk.capture_message(current_job().name)
+    sentry_sdk.set_user({"id": "ada"})
+    sentry_sdk.add_breadcrumb(message="read ada's records")
+
+async def awaited():
+    work()
+
+JOBS = [mq.job(name="plain")(work), mq.job(name="awaited")(awaited), mq.job(name="process", process=True)(work)]
+
+if __name__ == "__main__":
+    for job in JOBS * 2:
+        job.enqueue()
+    Worker(mq, burst=True, concurrency=1, pool=1).run()
+    with mq.eager():
+        for job in JOBS * 2:
+            job.enqueue()
+
+    @mq.middleware
+    class Login:
+        async def before(self, job):
+            work()
+
+    batch = mq.batch(name="batch", queue="rows", size=2)(lambda rows: None)
+    batch.enqueue(1), batch.enqueue(2)
+    Worker(mq, burst=True).run()
+"""
+
+
+@pytest.mark.slow
+def test_each_job_has_its_own_scope_without_the_middleware(start_server, tmp_path) -> None:
+    (tmp_path / "main.py").write_text(WITHOUT_MIDDLEWARE, encoding="utf-8")
+    done = python("main.py", folder=tmp_path, ECHOMQ_URL=start_server().url)
+    names = ["plain", "awaited", "process"] * 4 + ["batch"] * 2
+    assert sorted(done.stdout.splitlines()) == sorted(f"{name} None [] {{'region': 'north'}}" for name in names), (
+        done.stderr
+    )
+
+
+LAYERS = """
+from echomq.worker.execution.framework_scopes import sentry_layers
+
+def show():
+    print(*(len(sentry_layers(has_codec=has_codec)) for has_codec in (False, True)))
+
+show()
+import sentry_sdk
+show()
+sentry_sdk.init(dsn="http://key@127.0.0.1/1", default_integrations=False)
+show()
+"""
+
+
+@pytest.mark.slow
+def test_sdk_that_is_only_imported_costs_jobs_nothing_unless_a_codec_must_hide_their_arguments() -> None:
+    done = python("-c", LAYERS)
+    assert done.stdout.splitlines() == ["0 0", "0 1", "1 1"], done.stderr
+
+
 WITH_LOG_FILTER = """
 import logging, sentry_sdk
 from sentry_sdk.integrations.logging import LoggingIntegration

@@ -81,6 +81,7 @@ def _own_scope(job: JobContext) -> tuple[ExitStack, sentry_sdk.Scope]:
     block, isolation = ExitStack(), sentry_sdk.isolation_scope()
     scope = isolation.__enter__()
     block.callback(isolation.__exit__, None, None, None)
+    scope.clear_breadcrumbs()  # those of the worker include its log lines about other jobs
     mq = cast("App", job.internal_mq)
     choices = (each.internal_local_variables for each in mq.middleware_stack.instances if isinstance(each, Sentry))
     if not next((choice for choice in choices if choice is not None), mq.codecs.first is None):

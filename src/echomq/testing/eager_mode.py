@@ -527,6 +527,7 @@ class Eager(Trial):
 
     def _open(self) -> None:
         self._use_backend(replace(self.mq.backend, test=self, eager=self))
+        self._lifespan.find_frameworks()
         if self._prepare_lifespan() and not self._on_callers_loop:
             try:
                 self._loop.run(self._lifespan.start(self.mq.lifespan_hooks))

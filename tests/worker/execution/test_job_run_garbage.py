@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import threading
+import traceback
+import weakref
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from datetime import timedelta
 from typing import Any
 
 import pytest
 
-from echomq import Depends, EchoMQ, JobContext, Middleware, Worker, current_job
+from echomq import Depends, EchoMQ, JobContext, Middleware, Retry, Worker, current_job
+from echomq.helpers.exception_groups import with_causes
 from echomq.runtime.active_jobs import ActiveJob
 from support.apps import burst
 
@@ -118,3 +123,155 @@ def test_finished_jobs_are_freed_when_middleware_is_installed(mq: EchoMQ, left: 
     burst(mq)
     assert len(seen) == JOBS
     assert left() < JOBS / 2
+
+
+class Device:
+    """Like a GPU, it has room for only so many tensors."""
+
+    class Tensor: ...
+
+    def __init__(self, room: int) -> None:
+        self.room, self.held = room, weakref.WeakSet[Device.Tensor]()
+
+    def compute(self, size: int) -> None:
+        tensors = []
+        for _ in range(size):
+            if len(self.held) >= self.room:
+                raise MemoryError("the device is full")
+            tensors.append(Device.Tensor())
+            self.held.add(tensors[-1])
+
+
+def closing() -> Iterator[None]:
+    yield
+
+
+async def closing_async() -> Any:
+    yield
+
+
+def forgiving() -> Iterator[None]:
+    with suppress(MemoryError):
+        yield
+
+
+async def rolling_back() -> Any:
+    try:
+        yield
+    finally:
+        raise OSError("no rollback")
+
+
+def has_tensors(error: BaseException) -> bool:
+    frames = [frame for each in with_causes(error) for frame, _ in traceback.walk_tb(each.__traceback__)]
+    return any("tensors" in frame.f_locals for frame in frames)
+
+
+@pytest.mark.usefixtures("left")
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("factory", [given, closing, closing_async, forgiving, rolling_back])
+def test_failed_job_with_a_dependency_frees_its_variables_after_the_hooks(mq: EchoMQ, factory, is_async: bool) -> None:
+    device, seen = Device(3), []
+
+    @mq.middleware
+    class Report:
+        def error(self, job: JobContext, error: BaseException) -> None:
+            seen.append(has_tensors(error))
+
+    def work(size: int, db: object = Depends(factory)) -> None:
+        device.compute(size)
+
+    async def awaited(size: int, db: object = Depends(factory)) -> None:
+        device.compute(size)
+
+    job = mq.job(name="work", max_attempts=1)(awaited if is_async else work).enqueue(4)
+    burst(mq)
+    assert "the device is full" in job.info().error
+    assert (seen, len(device.held)) == ([True], 0)
+
+
+@pytest.mark.usefixtures("left")
+@pytest.mark.parametrize("kind", ["in a step", "in a middleware that fails too"])
+def test_other_failed_job_frees_its_variables(mq: EchoMQ, kind: str) -> None:
+    device = Device(3)
+
+    class Failing:
+        async def aaround(self, job: JobContext) -> Any:
+            with suppress(MemoryError):
+                yield
+            raise OSError
+
+    if kind == "in a step":
+        mq.job(name="work")(lambda: current_job().step("compute", device.compute, 4)).enqueue()
+    else:
+        mq.middleware(Failing)
+        mq.job(name="work")(lambda: device.compute(4)).enqueue()
+    burst(mq)
+    assert (mq.inspect.jobs(state="retrying").count(), len(device.held)) == (1, 0)
+
+
+@pytest.mark.parametrize("is_eager", [False, True])
+def test_error_that_a_test_gets_keeps_its_variables_for_the_debugger(server, is_eager: bool) -> None:
+    mq = EchoMQ(max_attempts=1)
+    work = mq.job(name="work")(lambda db=Depends(closing): Device(3).compute(4))
+    with mq.eager(raise_errors=True) if is_eager else mq.testing(server.url), pytest.raises(MemoryError) as failure:
+        work.enqueue() and mq.drain_blocking(raise_errors=True)
+    assert has_tensors(failure.value)
+
+
+@pytest.mark.usefixtures("left")
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("way", ["raised", "as a cause", "in a group", "returned", "with Retry"])
+def test_failed_call_of_a_batch_frees_its_variables_after_the_hooks_and_before_the_next_call(
+    mq: EchoMQ, monkeypatch, way: str, is_async: bool
+) -> None:
+    monkeypatch.setattr("echomq.worker.execution.batch_halving._REPORT_S", 3_600)
+    device, seen = Device(3), []
+
+    @mq.middleware
+    class Report:
+        def error(self, job: JobContext, error: BaseException) -> None:
+            seen.append(has_tensors(error))
+
+    def work(sizes: list[int]) -> list[MemoryError] | None:
+        try:
+            return device.compute(sum(sizes))
+        except MemoryError as error:
+            if way == "raised":
+                raise
+            if way == "returned":
+                return [error] * len(sizes)
+            causes = [error]
+        if way == "in a group":
+            raise ExceptionGroup("failed", causes)
+        raise (Retry() if way == "with Retry" else ValueError()) from causes[0]
+
+    async def awaited(sizes: list[int]) -> list[MemoryError] | None:
+        return work(sizes)
+
+    batch = mq.batch(name="work", queue=mq.default_queue, size=6, max_attempts=1)(awaited if is_async else work)
+    sent = mq.enqueue_many(batch.s(size) for size in (4, 1, 1, 2, 1, 1, 3))
+    burst(mq)
+    dead = 6 if way in ("returned", "with Retry") else 1
+    assert [job.state() for job in sent] == ["dead"] * dead + ["completed"] * (7 - dead)
+    assert (seen, len(device.held)) == ([True] * dead, 0)
+
+
+@pytest.mark.usefixtures("left")
+def test_error_hook_that_hangs_does_not_stop_a_batch_function(mq: EchoMQ, monkeypatch) -> None:
+    monkeypatch.setattr("echomq.worker.execution.batch_halving._REPORT_S", 0.01)
+    device, is_called, seen = Device(3), threading.Event(), []
+
+    @mq.middleware
+    class Slow:
+        def error(self, job: JobContext, error: BaseException) -> None:
+            seen.append(is_called.wait(40) and len(device.held))
+
+    @mq.batch(queue=mq.default_queue, size=2, max_attempts=1)
+    def work(sizes: list[int]) -> None:
+        device.compute(sum(sizes))
+        is_called.set()
+
+    mq.enqueue_many([work.s(4), work.s(0)])
+    burst(mq)
+    assert (seen, len(device.held)) == ([3], 0)

@@ -60,11 +60,14 @@ class LocalCalls:
         context = middleware = None
         if self._layers or host.layers:
             django_health_checks.check_other_threads()  # the async hooks of all batches query in one thread
-            context = run.context(member.token)
-            middleware = MiddlewareRunner(context, [*self._layers, *host.layers], {}, {}, host.side_threads)
+            context, layers = run.context(member.token), [*host.lifespan.sentry_layers, *self._layers, *host.layers]
+            middleware = MiddlewareRunner(context, layers, {}, {}, host.side_threads)
         elif active is None:  # for a job that a worker has claimed, `current_job()` creates the context on demand
             context = run.context(member.token)
-        outcome = await run.run_async(active, context, middleware, host.batches.join, (member, self), {})
+        try:
+            outcome = await run.run_async(active, context, middleware, host.batches.join, (member, self), {})
+        finally:
+            member.note_reported()
         return member.refusal or outcome
 
     def prepare(self, member: Member) -> Outcome | None:

@@ -1,5 +1,8 @@
 """Makes the calls for one batch. A failed call is split in half repeatedly, until each failing job is isolated.
 
+The next call may need the memory that a failed call has taken, such as a GPU's. So it begins once the failure has been
+reported, and the variables in its traceback are free.
+
 `batches.py` collects the batch. A `Caller` makes each call: see `batch_calls.py` and `process_runs.py`.
 """
 
@@ -9,6 +12,7 @@ import asyncio
 import logging
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from traceback import clear_frames
 from types import TracebackType
 from typing import Any, Final, Protocol, TypeAlias
 
@@ -24,11 +28,15 @@ from echomq.runtime.timed_out_threads import TimedOutThreads
 from echomq.worker.child_processes.process_pool import JobProcessDiedError, JobProcessUnavailableError
 from echomq.worker.execution.child_results import ChildResults
 from echomq.worker.execution.job_run import Run
+from echomq.worker.execution.middleware_runner import free_variables
 
 log: Final = logging.getLogger("echomq.worker")
 
 _OUTAGE_THRESHOLD: Final = 3
 """When this many single-job calls fail in a row, the cause is assumed to be an outage rather than bad items."""
+
+_REPORT_S: Final = 5.0
+"""The longest that the next call waits for the `error` hooks of failed jobs."""
 
 _WHOLE_CALL_ERRORS: Final = (Retry, Snooze, JobProcessUnavailableError)
 
@@ -52,13 +60,24 @@ class Member:
     refusal: Outcome | None = None
     """The job's outcome if it was not allowed to join a call."""
     answer: asyncio.Future[tuple[Any, TracebackType | None]] = field(default_factory=asyncio.Future[Any])
+    reported: asyncio.Future[None] | None = None
+    """Created when the job gets an error, and done when its middleware has seen that error."""
 
     def tell(self, value: object) -> None:
         """Give the job its result, or the error to raise, unless it already has an answer or was cancelled."""
         if not self.answer.done():
-            # Many jobs may raise the same exception object, and every raise extends its traceback, so save the original
-            # traceback.
-            self.answer.set_result((value, _user_traceback(value) if is_error(value) else None))
+            trace = None
+            if is_error(value):
+                # Many jobs may raise the same exception object, and every raise extends its traceback, so save the
+                # original traceback.
+                trace = _user_traceback(value)
+                self.reported = asyncio.Future()
+            self.answer.set_result((value, trace))
+
+    def note_reported(self) -> None:
+        """Record that the job's run is over. Whoever has added the job to a batch must call this."""
+        if self.reported is not None:
+            self.reported.set_result(None)
 
     def refuse(self, outcome: Outcome) -> None:
         """Remove the job from its batch, to be settled with `outcome`.
@@ -139,6 +158,15 @@ class RunningBatch:
             return []
         self._token = RunToken()
         answers = await self._caller.call(part, self._token)
+        errors = [answers] if isinstance(answers, BaseException) else list(filter(is_error, answers))
+        waiting = _unanswered(self._members) if errors else []
+        halves = self._answer(part, answers)
+        if errors:
+            await _free_once_reported(errors, [member.reported for member in waiting if member.reported is not None])
+        return halves
+
+    def _answer(self, part: list[Member], answers: Answers) -> list[list[Member]]:
+        """Give the jobs of a call their results or errors, or else return the halves in which to repeat it."""
         for member in part:
             member.was_called = True
         if not isinstance(answers, BaseException):
@@ -192,6 +220,20 @@ class RunningBatch:
         for member in remaining:
             member.refuse(RELEASED)
         await self._call(last_call)
+
+
+async def _free_once_reported(errors: list[BaseException], reports: list[asyncio.Future[None]]) -> None:
+    """Drop the local variables that a call's errors keep alive. They are in cycles, so nothing else does that soon."""
+    traces = list(map(traceback_of, errors))  # the jobs replace these when they raise the errors again
+
+    def free(_: object) -> None:
+        free_variables(*errors)
+        for trace in traces:
+            clear_frames(trace)
+
+    reported = asyncio.gather(*reports)
+    reported.add_done_callback(free)
+    await asyncio.wait([reported], timeout=_REPORT_S)
 
 
 def _unanswered(members: list[Member]) -> list[Member]:

@@ -194,7 +194,10 @@ class Dispatcher:
         context = middleware = None
         if needs or self._layers or lifespan.layers or host.layers:
             context, layers = run.context(token), [*lifespan.layers, *self._layers, *host.layers]
-            middleware = MiddlewareRunner(context, layers, needs, lifespan.values, host.side_threads)
+            # A test's host has a layer that keeps errors, for the test and its debugger.
+            middleware = MiddlewareRunner(
+                context, layers, needs, lifespan.values, host.side_threads, frees_variables=not host.layers
+            )
         elif run.timeout_ms is not None or active is None:
             # Only a job with a timeout or without a claim needs its context now. For other jobs, `current_job()`
             # creates the context on demand.

@@ -1,6 +1,6 @@
-"""Gives each job what Django and Flask give each request, such as a database connection or an app context.
+"""Gives each job what each request gets from Django, Flask and Sentry: a database connection, an app context, a scope.
 
-Neither framework is imported unless the app has done so.
+None of them is imported unless the app has done so.
 """
 
 from __future__ import annotations
@@ -22,14 +22,20 @@ T = TypeVar("T")
 _SENTRY: Final = "echomq.integrations.sentry"
 
 
-def framework_layers(*, has_codec: bool) -> list[Layer]:
-    """Return the outermost middleware: layers for Django if it is set up, and for Flask if an app context is active.
+def sentry_layers(*, has_codec: bool) -> list[Layer]:
+    """Return the outermost middleware: a scope for each job if Sentry's SDK sends events, even without `Sentry()`.
 
-    With a codec, a Sentry scope keeps decoded arguments out of the SDK's events, also without our middleware for it.
+    With a codec, the scope also keeps decoded arguments out of the events, so it is ready for a later `init()` too.
     """
+    sdk = loaded("sentry_sdk", "isolation_scope", "get_client")
+    if sdk is None or not (has_codec or sdk.get_client().transport):
+        return []
+    return [Layer(around=import_module(_SENTRY).scope_block)]
+
+
+def framework_layers() -> list[Layer]:
+    """Return the middleware for Django if it is set up, and for Flask if an app context is active."""
     layers: list[Layer] = []
-    if has_codec and loaded("sentry_sdk", "isolation_scope"):
-        layers.append(Layer(around=import_module(_SENTRY).scope_block))
     if django_connections.is_set_up():
         django_health_checks.check_pools()
         layers.append(Layer(around=DjangoScope()))

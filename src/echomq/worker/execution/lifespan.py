@@ -38,7 +38,7 @@ from echomq.runtime.error_text import summary
 from echomq.wire.loop_lifetime import plain_task
 from echomq.worker.execution import django_connections, django_health_checks
 from echomq.worker.execution.dependency_injection import resolve
-from echomq.worker.execution.framework_scopes import framework_layers
+from echomq.worker.execution.framework_scopes import framework_layers, sentry_layers
 from echomq.worker.logs.hook_logging import open_to_hooks
 from echomq.worker.logs.own_loggers import protect_loggers
 
@@ -79,6 +79,8 @@ class Lifespan:
         self._in_callers_scope = in_callers_scope
         self.layers: list[Layer] = []
         """The middleware for the frameworks that were set up when startup finished."""
+        self.sentry_layers: list[Layer] = []
+        """The part of `layers` that also encloses the middleware of a batch's jobs."""
         self._needs: dict[Callable[..., object], Dependency] = {}
         self.state: dict[str, object] = {}
         """The merged mappings that the lifespan functions yielded."""
@@ -147,7 +149,7 @@ class Lifespan:
         self.values.clear()
         protect_loggers()
         if not (self._hooks or self._needs):
-            self._find_frameworks()
+            self.find_frameworks()
             return
         started = asyncio.get_running_loop().create_future()
         task = self._new_task(started)
@@ -228,7 +230,7 @@ class Lifespan:
                 except BaseException as error:
                     _raise_if_cancelled(error)
                     raise _startup_error(f"the dependency {need.name}", error) from error
-            self._find_frameworks()  # must run in this task, where a hook may have pushed a Flask app context
+            self.find_frameworks()  # must run in this task, where a hook may have pushed a Flask app context
             started.set_result(None)
             while (request := await self._build_requests.get()) is not None:
                 need, built = request
@@ -260,11 +262,13 @@ class Lifespan:
         finally:
             self._is_building = False
         protect_loggers()
-        self._find_frameworks()
+        self.find_frameworks()
         return None
 
-    def _find_frameworks(self) -> None:
-        self.layers = [] if self._in_callers_scope else framework_layers(has_codec=self._has_codec)
+    def find_frameworks(self) -> None:
+        """Set `layers` for what the app has set up by now. `start` calls this."""
+        self.sentry_layers = sentry_layers(has_codec=self._has_codec)
+        self.layers = self.sentry_layers + ([] if self._in_callers_scope else framework_layers())
 
     async def _startup(self, function: Callable[[], object], _: AsyncExitStack) -> None:
         await _call_hook("startup", function)

@@ -5,6 +5,9 @@ Innermost are the dependencies and the function. If entering or leaving an `arou
 job. If an `around` or a dependency swallows the job's error, the job still fails. Once the worker has failed a run
 for its timeout, each `around` and dependency that is still open gets an exception, so that it doesn't commit.
 
+Once the middleware has seen a job's error, the variables in its traceback are dropped. Dependencies and hooks put the
+error in reference cycles, so a large array would otherwise stay until a garbage collection.
+
 Plain and async hooks can be mixed. A context variable that a hook sets still reaches the job, but can be reset only in
 the thread or task that set it.
 """
@@ -16,12 +19,14 @@ import logging
 from collections.abc import Callable
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack
 from functools import partial
+from traceback import clear_frames
 from typing import Any, Final, TypeVar
 
 from echomq.app.jobs.job_context import JobContext, afinish_steps, check_return
 from echomq.app.jobs.middleware import Hook, Layer
 from echomq.app.jobs.returned_values import afinished, finished
 from echomq.helpers.callables import is_awaitable
+from echomq.helpers.exception_groups import with_causes
 from echomq.runtime import fork_guard
 from echomq.runtime.cancellation import RunToken
 from echomq.runtime.error_text import one_line, traceback_of
@@ -38,15 +43,24 @@ log: Final = logging.getLogger("echomq.worker")
 class MiddlewareRunner:
     """Runs the middleware around one run of a job.
 
-    Coroutine jobs use the async methods, and plain jobs use the `_in_thread` methods.
+    Coroutine jobs use the async methods, and plain jobs use the `_in_thread` methods. With `frees_variables`, nobody
+    looks at an error's variables after the hooks.
     """
 
-    __slots__ = ("_entered", "_forks", "_job", "_layers", "_loop", "_needs", "_side_threads", "_values")
+    __slots__ = ("_entered", "_forks", "_frees", "_job", "_layers", "_loop", "_needs", "_side_threads", "_values")
 
     def __init__(
-        self, job: JobContext, layers: list[Layer], needs: Needs, values: Values, side_threads: SideThreads
+        self,
+        job: JobContext,
+        layers: list[Layer],
+        needs: Needs,
+        values: Values,
+        side_threads: SideThreads,
+        *,
+        frees_variables: bool = False,
     ) -> None:
         self._job = job
+        self._frees = frees_variables
         self._layers = layers
         self._needs = needs
         self._values = values
@@ -97,7 +111,7 @@ class MiddlewareRunner:
         error.
         """
         fork_guard.end_if_forked(self._forks)
-        raised, cut_short = None, False
+        first, raised, cut_short = error, None, False
         if error is not None:
             self._entered.append(wait_for_queries)
         while self._entered:
@@ -122,6 +136,8 @@ class MiddlewareRunner:
                     cut_short = True
                 except BaseException as other:  # noqa: BLE001  (whatever a hook raises, the verdict stays)
                     self._log_hook_error(hook, other)
+        if error is not None and self._frees:
+            free_variables(first, error)
         return raised
 
     def call_in_thread(
@@ -160,6 +176,7 @@ class MiddlewareRunner:
     def leave_in_thread(self, result: object, error: BaseException | None) -> BaseException | None:
         """Like `leave`, for a plain function."""
         fork_guard.end_if_forked(self._forks)
+        first = error
         raised: BaseException | None = None
         while self._entered:
             entered = self._entered.pop()
@@ -177,6 +194,8 @@ class MiddlewareRunner:
                         self._await_in_thread(returned)
                 except BaseException as other:  # noqa: BLE001  (whatever a hook raises, the verdict stays)
                     self._log_hook_error(hook, other)
+        if error is not None and self._frees:
+            free_variables(first, error)
         return raised
 
     def _result(self, returned: object, token: RunToken | None) -> object:
@@ -205,6 +224,13 @@ class MiddlewareRunner:
             _name(hook),
             exc_info=error,
         )
+
+
+def free_variables(*errors: BaseException | None) -> None:
+    """Drop the local variables of the calls that these errors and their causes have ended."""
+    for error in errors:
+        for found in () if error is None else with_causes(error):
+            clear_frames(traceback_of(found))
 
 
 class _TimedStack(ExitStack):

@@ -102,6 +102,8 @@ class ProcessRuns:
         except Snooze:
             assert member.refusal is not None
             return member.refusal
+        finally:
+            member.note_reported()
         return outcome
 
     def prepare(self, member: Member) -> Outcome | None:
