@@ -6,6 +6,7 @@ Those methods import their helpers on first use, so a program that only sends jo
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from datetime import timedelta
 from typing import TYPE_CHECKING, Final, Literal, overload
 
@@ -163,6 +164,7 @@ class EchoMQ(App):
     async def drain(
         self,
         *,
+        queues: Iterable[str] | None = None,
         retries: bool = False,
         schedules: bool = False,
         raise_errors: bool = False,
@@ -175,11 +177,12 @@ class EchoMQ(App):
 
         test = self._running_test("mq.drain()")
         with draining(await acallers_connections(), concurrency) as at_once:
-            return await test.drain(DrainOptions(retries, schedules, raise_errors, at_once, timeout))
+            return await test.drain(DrainOptions(queues, retries, schedules, raise_errors, at_once, timeout))
 
     def drain_blocking(
         self,
         *,
+        queues: Iterable[str] | None = None,
         retries: bool = False,
         schedules: bool = False,
         raise_errors: bool = False,
@@ -196,6 +199,7 @@ class EchoMQ(App):
         run one at a time on the caller's database connections.
 
         Args:
+            queues: Run only the jobs of these queues. Default: all of the test's queues.
             retries: Retry the jobs that fail in this drain at once, until they complete or are dead.
             schedules: First register the schedules that `@mq.job` declares, as a starting worker does.
             raise_errors: Raise the jobs' errors at the end: a single one directly, several as an `ExceptionGroup`.
@@ -218,7 +222,9 @@ class EchoMQ(App):
             raise InvalidInputError("drain_blocking() would block the running event loop: use await mq.drain() instead")
         test = self._running_test("mq.drain()")
         with draining(callers_connections(), concurrency) as at_once:
-            return test.internal_drain_blocking(DrainOptions(retries, schedules, raise_errors, at_once, timeout))
+            return test.internal_drain_blocking(
+                DrainOptions(queues, retries, schedules, raise_errors, at_once, timeout)
+            )
 
     def enqueued(self, what: JobSelector | None = None) -> list[Enqueued]:
         """In a test, return the waiting jobs in the order they were sent, optionally only those matching `what`.

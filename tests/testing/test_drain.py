@@ -379,3 +379,28 @@ async def test_a_blocking_drain_may_run_in_a_thread_of_an_async_test(server: Ser
         await job.aenqueue()
         assert (await asyncio.to_thread(mq.drain_blocking)).completed == 1
         await mq.aclose()
+
+
+def test_drain_of_some_queues_leaves_the_others(mq: EchoMQ) -> None:
+    bill = mq.job(name="bill")(lambda: None)
+
+    @mq.job(name="mail", queue="mail")
+    def mail() -> None:
+        bill.enqueue()
+
+    mq.job(name="text", queue="text")(lambda: None).enqueue()
+    for job in (mail, bill, mail.after(hours=1), bill.after(hours=1)):
+        job.enqueue()
+    drained = mq.drain_blocking(queues=(name for name in ("mail", "text", "mail")))
+    assert (sorted(run.name for run in drained.runs), drained.scheduled) == (["mail", "text"], 1)
+    mail.enqueue()
+    assert [run.name for run in asyncio.run(mq.drain(queues=["default"])).runs] == ["bill"] * 2
+
+
+@pytest.mark.parametrize(
+    ("queues", "why"), [("mail", r"queues=\['mail'\]"), ([], "empty"), (["mial"], "mial'.*mail"), ([5], "name.*5")]
+)
+def test_drain_refuses_wrong_queues(mq: EchoMQ, queues, why: str) -> None:
+    mq.job(name="mail", queue="mail")(lambda: None)
+    with pytest.raises(InvalidInputError, match=why):
+        mq.drain_blocking(queues=queues)

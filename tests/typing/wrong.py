@@ -115,7 +115,7 @@ def handles() -> None:
     job.duplicate = True  # wrong
     mq.cancel(job)  # wrong
     mq.cancel(job.id, "mail")  # wrong
-    mq.lane(5)  # wrong
+    mq.lane(5.0)  # wrong
     mq.lane("acme", "mail")  # wrong
     mq.lane("acme").limit("few")  # wrong
     mq.lane("acme").weight("2")  # wrong

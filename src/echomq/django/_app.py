@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -81,16 +82,22 @@ def follow_eager_setting() -> None:
 
 
 def drain(
-    *, retries: bool = False, schedules: bool = False, raise_errors: bool = False, timeout: Seconds | None = TIMEOUT
+    *,
+    queues: Iterable[str] | None = None,
+    retries: bool = False,
+    schedules: bool = False,
+    raise_errors: bool = False,
+    timeout: Seconds | None = TIMEOUT,
 ) -> Drained:
     """Inside `mq.testing()`, run the ready jobs and tasks one at a time, on the test's own database connections.
 
     Args:
+        queues: Run only the jobs of these queues. Default: all of the test's queues.
         retries: Retry the jobs that fail in this drain at once, until they complete or are dead.
         schedules: First register the declared schedules, as a starting worker does.
         raise_errors: Raise the jobs' errors at the end: a single one directly, several as an `ExceptionGroup`.
         timeout: Raise `DrainTimeoutError` after this long. None means no limit. Default: 60 seconds.
     """
     return mq.drain_blocking(
-        retries=retries, schedules=schedules, raise_errors=raise_errors, concurrency=1, timeout=timeout
+        queues=queues, retries=retries, schedules=schedules, raise_errors=raise_errors, concurrency=1, timeout=timeout
     )

@@ -18,7 +18,7 @@ from echomq.app.jobs.generators import collecting
 from echomq.app.jobs.job_context import JobContext, check_return, current_job, ending_of
 from echomq.app.jobs.retry_snooze_discard import Discard
 from echomq.app.jobs.returned_values import afinished, finished
-from echomq.app.payload.depends import signature_of
+from echomq.app.payload.lazy_imports import signature_of
 from echomq.app.payload.return_values import UnusableResult
 from echomq.django._app import mq, sender_of_signals
 from echomq.django._framework import base, has_receivers, signals
@@ -121,8 +121,7 @@ def job_function(task: base.Task[..., Any], lane_by: str | None) -> Callable[...
     if lane_by is not None or not hasattr(task.func, "__wrapped__"):
         taker = inspect.unwrap(task.func, stop=lambda wrapper: lane_by in _own_parameters(wrapper))
         parameters = list(_own_parameters(taker).values())[1 if task.takes_context else 0 :]
-        bare = [parameter.replace(annotation=parameter.empty) for parameter in parameters]
-        vars(function)["__signature__"] = inspect.Signature(bare)
+        vars(function)["__signature__"] = inspect.Signature(parameters)
     return function
 
 

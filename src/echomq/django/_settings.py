@@ -14,7 +14,7 @@ from django.utils.module_loading import import_string
 
 from echomq.api import EchoMQ
 from echomq.app.did_you_mean import nearest
-from echomq.app.payload.depends import signature_of
+from echomq.app.payload.lazy_imports import signature_of
 from echomq.wire.url import redacted
 
 BACKEND: Final = "echomq.django.Backend"
@@ -136,8 +136,6 @@ def _takes_two(function: Callable[..., object]) -> bool:
         signature = signature_of(function)
     except ValueError:  # it has no signature, like most classes written in C
         return False
-    except Exception:  # noqa: BLE001  (evaluating an annotation may raise anything, and says nothing about the mask)
-        return True
     try:
         signature.bind("name", "value")
     except TypeError:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterable
 
 from echomq.helpers.text import cut_to, is_printable
 from echomq.identity.id_format import check
@@ -132,6 +133,15 @@ def any_name(what: str, value: str) -> str:
         raise InvalidInputError(f"{what} must be a non-empty string, not {value!r}")
     encoded(what, value)
     return value
+
+
+def list_of_names(option: str, names: Iterable[str]) -> Iterable[str]:
+    """Return `names`, unless it is a single string or no collection at all."""
+    if isinstance(names, str):
+        raise InvalidInputError(f"{option} must be a list of names, not a string; write {option}=[{names!r:.200}]")
+    if not isinstance(names, Iterable):
+        raise InvalidInputError(f"{option} must be a list of names, not {names!r:.200}")
+    return names
 
 
 def flag(what: str, value: object) -> bool:

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from echomq.app.app import App
 from echomq.app.client.server_clock import host_clock
+from echomq.app.did_you_mean import nearest
 from echomq.app.errors import DrainTimeoutError, EnvelopeError, failure_of
 from echomq.app.inspect.operator_actions.actions import promote
 from echomq.app.jobs.job_context import JobContext
@@ -19,9 +20,10 @@ from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.encoding import decode
 from echomq.app.time_arguments import Seconds, limit_ms
 from echomq.helpers.text import counted
+from echomq.identity.errors import InvalidInputError
 from echomq.protocol.call import Plan
 from echomq.protocol.replies import State
-from echomq.protocol.validation import flag
+from echomq.protocol.validation import flag, list_of_names, name_of
 from echomq.protocol.verbs import metrics
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.heartbeat import WorkerIdentity
@@ -131,6 +133,7 @@ class Drained:
 class DrainOptions:
     """How to drain; see `EchoMQ.drain`."""
 
+    queues: Iterable[str] | None
     retries: bool
     schedules: bool
     raise_errors: bool
@@ -224,6 +227,8 @@ async def run_all(
     ends_at = None if limit_s is None else asyncio.get_running_loop().time() + limit_s
     job_log = _RecordingLog()
     current: tuple[str, ...] = await mq.arun(queues())
+    if how.queues is not None:
+        current = _chosen(mq, how.queues, current)
     while mq.jobs:
         worker = _DrainWorker(
             mq, current, job_log, concurrency=how.concurrency, schedules=how.schedules, elsewhere=elsewhere
@@ -234,7 +239,9 @@ async def run_all(
             await _make_due(mq, job_log.set_aside)
         retried = await _make_due(mq, job_log.awaiting_retry) if how.retries else 0
         # List the queues again, because a job may have sent another job to a new queue.
-        served, current = current, await mq.arun(queues())
+        served = current
+        if how.queues is None:
+            current = await mq.arun(queues())
         if not retried and set(current) <= set(served):
             break
     counts = [await mq.arun(metrics.counts(queue)) for queue in current]
@@ -242,6 +249,20 @@ async def run_all(
     if how.raise_errors:
         done.raise_errors()
     return done
+
+
+def _chosen(mq: App, names: Iterable[str], known: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the full names of the queues to drain. A misspelt name must not pass for an empty queue."""
+    chosen = tuple({mq.queue_name(name_of("a queue's name", name)): None for name in list_of_names("queues", names)})
+    if not chosen:
+        raise InvalidInputError("queues is empty: name a queue, or leave it out to drain them all")
+    for queue in chosen:
+        if queue not in known:
+            raise InvalidInputError(
+                f"this test has no queue {queue!r} (did you mean {nearest(queue, known)}?); if the name is right, add "
+                "it to EchoMQ(queues=[...])"
+            )
+    return chosen
 
 
 async def _mark_fatal_stalls(mq: App, runs: list[Ran]) -> tuple[Ran, ...]:

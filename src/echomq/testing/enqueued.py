@@ -135,7 +135,7 @@ def read_payload(mq: App, payload: bytes) -> tuple[str, tuple[Any, ...], dict[st
     if job is None:
         return envelope.job, tuple(envelope.args), dict(envelope.kwargs), meta
     try:
-        args, kwargs = job.arguments.decode_arguments(envelope.args, envelope.kwargs, envelope.unset)
+        args, kwargs = job.arguments.decode_arguments(envelope.args, envelope.kwargs, envelope.unset, to_run=False)
     except EnvelopeError:
         args, kwargs = tuple(envelope.args), envelope.kwargs
     return job.name, args, dict(kwargs), meta

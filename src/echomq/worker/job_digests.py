@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from echomq.app.app import App
-from echomq.app.jobs.job_function import JobFunction
+from echomq.app.jobs.job_function import JobFunction, arguments_of
 from echomq.app.payload.signature import Arguments
 from echomq.app.payload.signature_digest import signature_digest
 from echomq.protocol.verbs.declined import SHORT_DIGEST
@@ -40,6 +40,6 @@ class JobDigests:
         arguments: list[Arguments] = []
         with suppress(Exception):  # a bad definition is reported when the job runs
             # Don't use `job.arguments`: if the job's module is half imported, it would cache unresolved annotations.
-            arguments.append(Arguments(job.name, job.function, of_item=job.defaults.batching is not None))
+            arguments.append(arguments_of(job))
         # End with the short digest, which says that this version has declined the job to a reader who lacks the name.
         return signature_digest(arguments, [self.at_start])[:SHORT_DIGEST] + self.at_start[:SHORT_DIGEST]

@@ -40,9 +40,9 @@ from echomq.runtime.wakes.bundle import QueueBundle, bundle_queues
 from echomq.wire.server_warnings import allow_eviction
 from echomq.worker.background_task import in_background
 from echomq.worker.breakdown import Breakdown
+from echomq.worker.checks.annotation_checks import check_annotations
 from echomq.worker.checks.missing_data import DataWatch, missing_folder, report_new_folder
 from echomq.worker.checks.queue_scan import scan_for_queues
-from echomq.worker.checks.result_check import warn_if_never_kept
 from echomq.worker.checks.server_wait import ServerWait
 from echomq.worker.child_processes.process_pool import JobProcess, ProcessPool
 from echomq.worker.concurrency.concurrency_option import CONCURRENCY, MAX_CONCURRENCY, plain_auto_max, slot_range
@@ -274,7 +274,7 @@ class Worker:
                 With `warm`, this includes errors at the start of job processes.
             ConnectError: It gave up connecting.
             FenceError: The server holds data of another protocol version.
-            JobDefinitionError: A job has annotations that cannot be used.
+            JobDefinitionError: A job has annotations that cannot be used or evaluated.
             InvalidInputError: The process exceeds `max_rss` before its first job.
             EchoMQError: The worker is broken, as when a library has patched its process. The error that broke it is the
                 cause.
@@ -288,8 +288,7 @@ class Worker:
                 self._host.lifespan.require(needs.values())
             check_callbacks(job.defaults.callbacks, job.name, self._mq.names)
             check_callbacks_of_schedules(job, self._mq.names)
-            if job.queue in self._weights:
-                warn_if_never_kept(job)
+        check_annotations([job for job in self._mq.jobs.values() if job.queue in self._weights])
         self._digests = JobDigests(self._mq)
         self._stopping.reset()
         self.worn = None

@@ -162,16 +162,6 @@ async def test_result_that_mismatches_its_annotation_raises_result_error(mq: Ech
             await sent.result(SOON)
 
 
-async def test_unresolvable_return_annotation_falls_back_to_plain_json(mq: EchoMQ, working) -> None:
-    async def function() -> Any:
-        return [1]
-
-    function.__annotations__["return"] = "NotImported"
-    job = mq.job(name="loose")(function)
-    async with working():
-        assert await (await job.aenqueue()).result(SOON) == [1]
-
-
 async def test_result_ttl_defaults_to_an_hour_and_can_be_overridden(
     mq: EchoMQ, queue: str, server: Server, working
 ) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from http import HTTPStatus
+from uuid import UUID
 
 import pytest
 
@@ -102,7 +104,7 @@ def test_worker_runs_jobs_with_and_without_lanes_and_respects_the_lane_limit(
     assert (sorted(seen), most) == (sorted(["acme", "other", ""] * 4), 1)
 
 
-@pytest.mark.parametrize("name", ["", "a\nb", 5, None])
+@pytest.mark.parametrize("name", ["", "a\nb", 5.0, True, None])
 def test_invalid_lane_name_is_rejected(mq: EchoMQ, name) -> None:
     with pytest.raises(InvalidInputError, match="lane"):
         mq.lane(name)
@@ -134,3 +136,12 @@ def test_a_bad_rate_or_pause_is_refused_and_changes_nothing(mq: EchoMQ) -> None:
         with pytest.raises(TypeError if words == "secs" else InvalidInputError, match=words):
             change()
     assert mq.inspect.lanes() == []
+
+
+@pytest.mark.parametrize("customer", [0, 17, UUID(int=17), HTTPStatus.OK])
+def test_lane_is_named_by_the_value_that_lane_by_took(mq: EchoMQ, customer) -> None:
+    def work(customer): ...
+
+    work.__annotations__ = {"customer": type(customer)}
+    job = mq.job(name="work", lane_by="customer")(work).enqueue(customer)
+    assert mq.lane(customer).name == job.info().lane

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
-import re
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -332,39 +330,27 @@ def test_depends_rejects_a_non_callable_or_an_unknown_scope() -> None:
     assert isinstance(found, Dependency)
 
 
-def warned(caplog: pytest.LogCaptureFixture) -> list[str]:
-    return [text for name, level, text in caplog.record_tuples if (name, level) == ("echomq", logging.WARNING)]
-
-
 @pytest.mark.parametrize("marker", ["Depends", "Security"])
-def test_fastapis_depends_in_a_nested_factory_logs_one_warning(marker: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_fastapis_depends_in_a_nested_factory_is_refused(marker: str) -> None:
     default = getattr(fastapi, marker)(value)
 
-    def mailer(dry: object = default) -> object:
-        return dry
+    def mailer(dry: object = default) -> object: ...
 
-    mailer.__qualname__ = f"mailer_with_{marker}"
-    mq = EchoMQ()
-    for name in ("first", "second"):
-        outer = Depends(lambda inner=Depends(mailer): inner)
-        job = mq.job(name=name)(lambda given=outer: given is default)
-    (message,) = warned(caplog)
-    assert re.search(rf"'dry' .*mailer_with_{marker} .*FastAPI.*echomq\.Depends", message)
-    with mq.eager():
-        assert job.enqueue().get() is True
+    outer = Depends(lambda inner=Depends(mailer): inner)
+    with pytest.raises(JobDefinitionError, match=r"'dry' .*mailer .*FastAPI.*echomq\.Depends"):
+        EchoMQ().job(name="work")(lambda given=outer: None)
 
 
-def test_taskiqs_depends_in_a_factory_logs_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+def test_taskiqs_depends_in_a_factory_is_refused() -> None:
     marker = type("Dependency", (), {"__module__": "taskiq_dependencies.dependency"})()
 
     def session(pool: object = marker) -> None: ...
 
-    EchoMQ().job(name="work")(lambda db=Depends(session): None)
-    (message,) = warned(caplog)
-    assert re.search(r"'pool' .*session .*taskiq.*echomq\.Depends", message)
+    with pytest.raises(JobDefinitionError, match=r"'pool' .*session .*taskiq.*echomq\.Depends"):
+        EchoMQ().job(name="work")(lambda db=Depends(session): None)
 
 
-def test_shared_factory_and_a_jobs_own_fastapi_default_get_no_warning(caplog: pytest.LogCaptureFixture) -> None:
+def test_shared_factory_and_a_jobs_own_fastapi_default_get_no_warning() -> None:
     class Proxy:
         __module__ = property(lambda self: "builtins")
 
@@ -377,4 +363,3 @@ def test_shared_factory_and_a_jobs_own_fastapi_default_get_no_warning(caplog: py
     job = mq.job(name="route")(lambda user=theirs, text=Depends(shared): [user, text])
     with mq.eager():
         assert job.enqueue(user=3).get() == [3, "value"]
-    assert warned(caplog) == []

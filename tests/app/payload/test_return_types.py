@@ -60,7 +60,7 @@ def test_worker_warns_at_startup_about_jobs_with_unstorable_return_types(mq, cap
     def batch(items: list[int]) -> list[Stream | ValueError]: ...
 
     burst(mq, queues=[mq.default_queue, batch.queue])
-    warned = dict(record.args for record in caplog.records if "can never be kept" in record.message)
+    warned = dict(record.args[::2] for record in caplog.records if "can never be kept" in record.message)
     assert list(warned) == [*(f"job{number}" for number in range(len(lost))), "batch"]
     assert warned["batch"].startswith("Stream cannot be made from JSON")
     assert "tag=True" in warned["job3"]

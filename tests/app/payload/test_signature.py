@@ -242,11 +242,11 @@ def test_ambiguous_union_annotation_is_rejected() -> None:
         Arguments("send", either)
 
 
-def test_type_checking_only_annotation_is_treated_as_missing() -> None:
+def test_sender_can_pass_only_plain_json_for_a_type_checking_only_annotation() -> None:
     def late(a: Context) -> None: ...
 
-    assert sent(late, [1]) == (([1],), {})
-    with pytest.raises(SerializationError, match=r"job 'send' cannot be resolved: name 'Context'.*TYPE_CHECKING"):
+    assert encoding.decode(encoding.encode(Arguments("send", late), ([1],), {})).args == [[1]]
+    with pytest.raises(SerializationError, match=r"cannot be evaluated \(NameError: name 'Context'.*`lazy from`"):
         sent(late, Decimal(1))
 
     def result_only(a: int) -> Context: ...  # type: ignore[empty-body]
@@ -337,3 +337,10 @@ def test_positional_keyword_and_variadic_arguments_are_bound_and_converted() -> 
         )
         with pytest.raises(EnvelopeError, match=r"argument 'd' does not fit .* at `\$\.x`"):
             arguments.decode_arguments(["2026-01-02"], {"d": {"x": "one"}})
+
+
+def test_send_without_a_required_keyword_only_argument_is_refused() -> None:
+    def work(a: int, *, b: int) -> None: ...
+
+    with pytest.raises(TypeError, match="'b'"):
+        sent(work, 1)

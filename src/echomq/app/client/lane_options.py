@@ -15,8 +15,9 @@ from msgspec.structs import replace
 from echomq.app.client.send_options import SendOptions
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import JobDefinitionError
-from echomq.app.payload.depends import injected, signature_of
+from echomq.app.payload.depends import injected
 from echomq.app.payload.json_values import Placeholder
+from echomq.app.payload.lazy_imports import signature_of
 from echomq.app.payload.signature import Arguments
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.lane_rules import rule_of
@@ -76,11 +77,16 @@ def in_lane(
 def _lane_text(subject: str, value: object) -> str:
     if isinstance(value, Placeholder):
         raise InvalidInputError(f"{subject} is {value!r}, which has no value yet: name the lane with options(lane=...)")
-    if isinstance(value, Enum):
-        value = value.value if type(value.value) in (str, int) else value.name
-    if isinstance(value, bool) or not isinstance(value, str | int | UUID):
+    if (text := lane_name(value)) is None:
         raise InvalidInputError(
             f"{subject} is {'None' if value is None else f'of type {type(value).__name__}'}: pass a string, an "
             "integer, a UUID or an enum member, or name the lane with options(lane=...)"
         )
-    return str(value)
+    return text
+
+
+def lane_name(value: object) -> str | None:
+    """Return the name of the lane for a string, an integer, a UUID or an enum member, and None for any other value."""
+    if isinstance(value, Enum):
+        value = value.value if type(value.value) in (str, int) else value.name
+    return None if isinstance(value, bool) or not isinstance(value, str | int | UUID) else str(value)

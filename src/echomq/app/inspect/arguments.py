@@ -11,8 +11,8 @@ from typing import Any, Final, TypeAlias, cast
 from msgspec.structs import replace
 
 from echomq.app.errors import EnvelopeError
-from echomq.app.payload.depends import signature_of
 from echomq.app.payload.encoding import Envelope, decode, decode_body
+from echomq.app.payload.lazy_imports import signature_of
 from echomq.app.payload.placeholders import placeholders_of
 from echomq.app.payload.return_values import ReturnValue, is_coded
 from echomq.app.payload.user_codecs import Codecs
@@ -96,23 +96,23 @@ class ValueWriter:
 
     def _apply_mask(self, name: str, value: object) -> object:
         assert self.mask is not None
-        self._mask_records(value)
+        self._mask_inside(value)
         return self.mask(name, value)
 
-    def _mask_records(self, value: object) -> None:
-        """Apply the mask, in place, to each `Success` and `Failure` record in a value.
+    def _mask_inside(self, value: object) -> None:
+        """Apply the mask, in place, to each field inside a value.
 
-        Each record is masked as it would be on the page of the job that it describes.
+        A `Success` or a `Failure` is masked as it would be on the page of the job that it describes.
         """
         if isinstance(value, list):
             for item in cast("list[object]", value):
-                self._mask_records(item)
+                self._mask_inside(item)
         elif isinstance(value, dict):
             fields = cast("dict[str, Any]", value)
             if fields.get("type") in ("success", "failure") and fields.keys() >= _RECORD_FIELDS:
                 self._mask_record(fields)
             else:
-                self._mask_records(list(fields.values()))
+                fields.update({name: self._apply_mask(name, item) for name, item in fields.items()})
 
     def _mask_record(self, record: dict[str, Any]) -> None:
         if args := record["args"]:

@@ -3,24 +3,47 @@
 from __future__ import annotations
 
 import inspect
-from annotationlib import Format, get_annotations
+import re
+from collections import abc
 from collections.abc import Callable, Collection, Iterable, Sequence
 from types import NoneType, SimpleNamespace, UnionType
-from typing import Annotated, Any, Union, cast, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Union, cast, get_args, get_origin, get_type_hints
 
 from echomq.app.payload.adapted_types import row_of
 from echomq.app.payload.arrays import names_array
+from echomq.app.payload.lazy_imports import raw_annotations
+from echomq.app.payload.value_errors import full_reason
+
+IMPORT_ADVICE: Final = "mend a failing import, and write `lazy from` instead of an import under `if TYPE_CHECKING`"
 
 
 def annotation_of(function: Callable[..., object], name: str, *, default: object) -> Any:
     """Return the type of a parameter or of "return", or `default` if it has none. Evaluation errors propagate."""
     inner = inspect.unwrap(function)
-    # Reading `__annotations__` would evaluate every annotation, including names imported only for type checkers.
-    raw = get_annotations(inner, format=Format.FORWARDREF)
+    raw = raw_annotations(inner)
     if name not in raw:
         return default
     alone = SimpleNamespace(__annotations__={name: raw[name]})
-    return get_type_hints(alone, globalns=getattr(inner, "__globals__", {}), include_extras=True)[name]
+    names = getattr(inner, "__globals__", {})
+    try:
+        return get_type_hints(alone, names, include_extras=True)[name]
+    except NameError:
+        # Linters hide `Sequence[int]` and the like from run time. A bare `Collection` may well be the app's own class.
+        hidden = (vars(abc).keys() & re.findall(r"(\w+)\[", str(raw[name]))) - names.keys()
+        return get_type_hints(alone, names, {each: getattr(abc, each) for each in hidden}, include_extras=True)[name]
+
+
+def lacks_name(error: Exception) -> bool:
+    """Whether building a converter has failed because an alias or a field uses a name that has no value here.
+
+    Whatever a lazy import raises has an `ImportError` as its cause.
+    """
+    return isinstance(error, NameError | AttributeError) or isinstance(error.__cause__, ImportError)
+
+
+def evaluation_reason(error: Exception) -> str:
+    """Describe the error that an annotation has raised."""
+    return f"{type(error).__name__}: {full_reason(error)}"
 
 
 def item_type(annotation: Any) -> Any:

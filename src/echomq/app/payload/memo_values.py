@@ -83,12 +83,15 @@ class MemoValue(ReturnValue):
         data = self.encoded(value)
         if data.startswith(NOT_KEPT):
             raise SerializationError(f"{self._subject} cannot be kept, {data[1:].decode()}")
-        return data, self.restored(data)
+        return data, self.restored(data, may_be_plain=True)
 
-    def restored(self, data: bytes) -> Any:
-        """Decode a value, or raise `SerializationError`. Unlike in a job's result, None must match the type too."""
+    def restored(self, data: bytes, *, may_be_plain: bool = False) -> Any:
+        """Decode a value, or raise `SerializationError`. Unlike in a job's result, None must match the type too.
+
+        With `may_be_plain`, the value stays plain JSON if its annotation cannot be evaluated.
+        """
         try:
-            return self.value(data or b"null")
+            return (self._converted if may_be_plain else self.value)(data or b"null")
         except ResultError as error:
             raise SerializationError(str(error)) from error.__cause__
 
@@ -104,8 +107,8 @@ class SignalValue(MemoValue):
 
     def stored(self, value: object) -> tuple[bytes, Any]:
         data, arrived = super().stored(value)
-        if why := self._parameter.why_lossy(value, arrived):
-            raise SerializationError(f"{self._subject} would arrive altered: {why}")
+        if why := self._parameter.why_refused(value, arrived):
+            raise SerializationError(f"{self._subject} {why}")
         return data, arrived
 
 

@@ -43,10 +43,16 @@ def union_members(annotation: Any) -> list[Any]:
     return [annotation] if inner is None else union_members(inner)
 
 
+def has_fields(kind: Any) -> bool:
+    """Whether `kind` is a class that msgspec reads field by field."""
+    is_class = issubclass(type(kind), type)  # `isinstance` would evaluate a proxy
+    return is_class and not is_model(kind) and any(hasattr(kind, mark) for mark in _MARKS_OF_FIELDS)
+
+
 def field_types(annotation: Any) -> dict[str, Any]:
     """Return the fields of a class that msgspec reads field by field. For any other type, return none."""
     kind = origin_of(annotation)
-    if not isinstance(kind, type) or is_model(kind) or not any(hasattr(kind, mark) for mark in _MARKS_OF_FIELDS):
+    if not has_fields(kind):
         return {}
     hints = get_type_hints(kind, include_extras=True)
     if is_dataclass(kind):

@@ -78,7 +78,8 @@ def perform(visit: Visit) -> Report:
         edited = _by_position(visit, call, msgspec.json.decode(_ARGUMENTS.typed(visit) or "", type=_Form))
         unset = _still_unset(visit, call, edited)
         if function := mq.names.get(call.job):
-            function.arguments.decode_arguments(list(edited.args), dict(edited.kwargs), unset)
+            typed = function.arguments.decode_arguments(list(edited.args), dict(edited.kwargs), unset, to_run=False)
+            function.arguments.check_constraints(*typed)
     except (msgspec.DecodeError, RecursionError, EnvelopeError) as error:
         raise _wrong_arguments(error) from None
     job = mq.run(info_of_details(seen))
@@ -153,7 +154,7 @@ def _with_lane_options(
 
     def lane_of(given: Envelope | _Edited) -> str | None:
         try:
-            args, kwargs = function.arguments.decode_arguments(list(given.args), dict(given.kwargs))
+            args, kwargs = function.arguments.decode_arguments(list(given.args), dict(given.kwargs), to_run=False)
             return in_lane(sends, function.arguments, args, kwargs).lane
         except (EnvelopeError, InvalidInputError) as error:
             raise _wrong_arguments(error) from None

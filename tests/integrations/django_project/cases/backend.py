@@ -77,6 +77,7 @@ class Results(Committing):
 
     def test_decorated_task_may_have_different_parameters(self):
         result = tasks.greet.enqueue()
+        assert drain(queues=["mail"]).runs == ()
         drain(raise_errors=True)
         assert refreshed(result).return_value == "Ada"
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, cast, overloa
 from echomq.app.jobs.resuming.checked_calls import checked
 from echomq.app.jobs.resuming.cursor import Cursor, MemoCursor
 from echomq.app.jobs.resuming.step_types import close_unused, returned_by
-from echomq.app.payload.memo_values import Signal, checked_signal, words
+from echomq.app.payload.memo_values import Signal, SignalValue, checked_signal, words
 from echomq.app.time_arguments import Seconds, SpanDict, instant_ms, wait_ms
 from echomq.helpers import interruptions
 from echomq.identity.errors import InvalidInputError
@@ -186,7 +186,8 @@ async def _atake_wait(memo: Memo, kind: str, name: str) -> str:
 
 
 def _value_of(memo: Memo, entry: str, signal: Signal[T]) -> T:
-    return cast("T", memo.restored(entry, memo.form(entry, signal.kind)))
+    form = SignalValue(words(entry), signal.kind, memo.mq.codecs, memo.mq.max_payload)
+    return cast("T", memo.restored(entry, form))
 
 
 def _wake_time(name: str, when: Seconds | datetime | None, parts: SpanDict) -> tuple[int, int | None]:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from enum import Enum
 from functools import lru_cache
 from types import UnionType
 from typing import Any, Final, TypeVar, Union, cast, get_args, get_origin
@@ -33,6 +34,8 @@ from echomq.protocol.verbs.memo import split_type, with_type
 
 _NAMES: Final[dict[type, str]] = {kind: kind.__name__ for kind in (UUID, datetime, date, time, timedelta, Decimal)}
 _HANDLE_TYPE_NAME: Final = "Job"
+_ENUM_TYPE_NAME: Final = "enum"
+"""Marks a value that holds an enum member, and whose annotation could not be evaluated when the step ran."""
 _MEMBER_PREFIX: Final = "|"
 """The prefix of a stored type name that identifies a member of a union."""
 _TYPES: Final[dict[str, Any]] = {name: kind for kind, name in _NAMES.items()} | {
@@ -78,16 +81,22 @@ class StepValue(MemoValue):
             name, value = named.name, named.write(value)
         elif step_mocks.is_mock(value):
             name, value = step_mocks.TYPE_NAME, None
+        elif self._parameter.why_unresolved and _holds_enum(value):
+            # The step has had its effect, so record it. A later run restores it only once the type is known.
+            return with_type(_ENUM_TYPE_NAME, super().stored(value)[0]), value
         elif name is None or not (self._parameter.convert is None or isinstance(self._annotation, TypeVar)):
             needs_member = self._why_untyped is not None and len(self._members()) > 1
             return self._stored_as_member(value) if needs_member else super().stored(value)
         data = with_type(name, self._form_of(name).stored(value)[0])
         return data, self.restored(data)
 
-    def restored(self, data: bytes) -> Any:
+    def restored(self, data: bytes, *, may_be_plain: bool = True) -> Any:
+        """Decode a value. It may be plain JSON by default, since a user cannot mend a library's annotation."""
         name, rest = split_type(data)
         if name is None or unset_bytes(data):
-            return super().restored(data)
+            return super().restored(data, may_be_plain=may_be_plain)
+        if name == _ENUM_TYPE_NAME:
+            return super().restored(rest)
         if name == step_mocks.TYPE_NAME:
             return step_mocks.restored_mock(self._annotation)
         if name.startswith(_MEMBER_PREFIX):
@@ -154,6 +163,15 @@ def _short_name(annotation: Any) -> str:
         return "|".join(sorted(map(_short_name, get_args(annotation))))
     name, parts = getattr(get_origin(annotation) or annotation, "__name__", "_").replace(" ", ""), get_args(annotation)
     return f"{name}[{','.join(map(_short_name, parts))}]" if parts else name
+
+
+def _holds_enum(value: Any) -> bool:
+    unread, seen = [value], set[int]()
+    for part in unread:
+        if id(part) not in seen and issubclass(type(part), dict | list | tuple):  # a value may hold itself
+            seen.add(id(part))
+            unread += (*part, *part.values()) if isinstance(part, dict) else part
+    return any(isinstance(part, Enum) for part in unread)
 
 
 def _framework_type(kind: Any) -> NamedType | None:
