@@ -13,6 +13,7 @@ import threading
 from binascii import crc_hqx
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
@@ -20,7 +21,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from echomq import Worker, mint
+from echomq import EchoMQ, Worker, mint
 from echomq.errors import StartupError
 from support.manual import DOCS, files_of, snippet
 from support.requirements import require_linux
@@ -424,3 +425,23 @@ def test_failing_job_process_takes_no_more_jobs_while_a_startup_hook_raises(expo
         assert 10 <= info().dead < 20
         worker.signal(signal.SIGTERM)
         assert worker.wait() == 0
+
+
+@pytest.mark.slow
+def test_at_most_once_recipe_does_not_begin_again_after_a_crash_or_a_retry(server, tmp_path):
+    (tmp_path / "tasks.py").write_text("from echomq import EchoMQ\nmq = EchoMQ()", encoding="utf-8")
+    (tmp_path / "bank.py").write_text(snippet("guarantees.md", "token"), encoding="utf-8")
+    crashing = "import bank, os, echomq; bank.print = lambda *_: os._exit(9); echomq.Worker(bank.mq, lease=1).run()"
+    sound = ["-m", "echomq", "worker", "bank:mq", "--burst"]
+    run = partial(python, folder=tmp_path, ECHOMQ_URL=server.url)
+    with EchoMQ(server.url) as mq:
+        wire = mq.remote("bank.wire")
+        job = wire.enqueue("ada", 5)
+        assert run("-c", crashing).returncode == 9
+        output = []
+        for _ in range(2):
+            wait_until(lambda: output.append(run(*sound).stdout) or job.state() == "dead")
+            assert "an earlier run has begun" in job.info().error
+            assert job.retry()
+        wire.enqueue("grace", 7)
+        assert "".join([*output, run(*sound).stdout]) == "wiring 7 to grace\n"
