@@ -48,6 +48,17 @@ def returning(annotation, value=None):
     return function
 
 
+type Circular = Circular | int
+type Itself = Itself
+
+
+@pytest.mark.parametrize("annotation", [Circular, Itself])
+def test_return_type_that_cannot_be_examined_does_not_stop_the_worker(mq, annotation):
+    job = mq.job(name="work")(returning(annotation)).enqueue()
+    burst(mq)
+    assert job.state() == "completed"
+
+
 def test_worker_warns_at_startup_about_jobs_with_unstorable_return_types(mq, caplog):
     lost = [Stream, Stream | None, list[Stream], Token | ToolCall, Iterator[Token | ToolCall], NDArray[np.complex64]]
     kept = [None, Any, T, "Unknown", Token | None, Completion, np.ndarray, str | UUID, Row | Token, list[dict | Token]]

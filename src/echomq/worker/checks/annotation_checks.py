@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 from echomq.app.errors import JobDefinitionError
@@ -24,13 +25,15 @@ def check_annotations(jobs: Sequence[JobFunction[..., Any]]) -> None:
         )
     for job in jobs:
         if job.defaults.result_ttl_ms:
-            _warn_of_results(job)
+            with suppress(Exception):  # nobody may read the results, so a faulty type must not stop the worker
+                _warn_of_results(job)
 
 
 def _warn_of_results(job: JobFunction[..., Any]) -> None:
     returned = return_annotation(job.function, of_item=job.defaults.batching is not None)
+    why_not = why_never_kept(returned)  # first, since it raises for an alias of itself, on which a converter would hang
     message = "the results of job %s %s (if nobody needs them, set result_ttl=0): %s"
     if why := converter_for(returned)[0].why_unresolved:
         log.warning(message, job.name, "cannot be read, because their annotation cannot be evaluated", why)
-    elif why_not := why_never_kept(returned):
+    elif why_not:
         log.warning(message, job.name, "can never be kept", why_not)
