@@ -455,3 +455,29 @@ def test_only_a_program_with_django_waits_for_its_test_module_and_none_imports_i
         assert django.test.utils.__spec__.loader.get_source("django.test.utils")
     """
     run("-c", dedent(text))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("method", ["forkserver", "spawn"])
+def test_process_pool_of_a_test_sends_to_that_tests_server(server: Server, method: str) -> None:
+    tests = """
+        import django
+        from concurrent.futures import ProcessPoolExecutor
+
+        def send(text):
+            note.enqueue(text)
+
+        def send_from_pool(text):
+            with ProcessPoolExecutor(1, initializer=django.setup) as pool:
+                pool.submit(send, text).result()
+
+        class Pools(SimpleTestCase):
+            def test_pools(self):
+                send_from_pool("run")
+                with mq.testing():
+                    send_from_pool("block")
+                    assert waiting() == ["block"]
+                assert waiting() == ["run"]
+    """
+    passes(tests, START_METHOD=method)
+    assert queue_keys(server) == []

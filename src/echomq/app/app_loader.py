@@ -11,9 +11,9 @@ import os
 import pkgutil
 import sys
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import reduce
 from importlib.machinery import PathFinder
 from pathlib import Path
@@ -24,6 +24,8 @@ from weakref import WeakKeyDictionary
 from echomq.app.app import App
 from echomq.app.default_names import MODULE, check_module, script_module
 from echomq.app.did_you_mean import nearest
+from echomq.app.redirects import Redirect
+from echomq.helpers.loaded_modules import globals_of
 from echomq.identity.errors import InvalidInputError
 
 if TYPE_CHECKING:
@@ -76,13 +78,7 @@ class Address:
                 importlib.import_module(module)
         if self.prepare is not None:
             self.prepare()
-        if self.server is not None:
-            url, wire = self.server
-            mq.use_server(url, wire=wire)
-            if self.under_test and url is not None:
-                mq.swap_backend(replace(mq.backend, connections=mq.backend.connections.for_tests(url)))
-        if self.test_prefix:
-            mq.swap_backend(replace(mq.backend, test_prefix=self.test_prefix))
+        Redirect(self.server, self.test_prefix, self.under_test).apply(mq)
         return mq
 
 
@@ -131,12 +127,8 @@ def _all_modules() -> list[ModuleType]:
     return list(sys.modules.values())  # a copy, because another thread may import during the search
 
 
-def _names(module: ModuleType, mq: App) -> Iterator[str]:
-    # `sys.modules` may hold any object, and its `__dict__` may change while we iterate. `vars` would make a lazy module
-    # load itself.
-    with suppress(Exception):
-        contents = object.__getattribute__(module, "__dict__")
-        yield from [name for name, value in contents.items() if value is mq and name.isidentifier()]
+def _names(module: ModuleType, mq: App) -> list[str]:
+    return [name for name, value in globals_of(module).items() if value is mq and name.isidentifier()]
 
 
 def _importable(module: ModuleType) -> str | None:

@@ -9,14 +9,11 @@ module would cost every process of a project 7 MB, so the replacement waits unti
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from functools import cache
-from importlib.machinery import ModuleSpec
-from importlib.util import find_spec
-from typing import Any, Final, cast
+from typing import Any, Final
 
-from echomq.helpers.loaded_modules import loaded
+from echomq.helpers.after_import import after_import
 
 _MODULE: Final = "django.test.utils"
 
@@ -40,31 +37,4 @@ def watch(on_change: Callable[[bool], None]) -> None:
         if saved_data is not None:
             state.saved_data = saved_data
 
-    if (module := loaded(_MODULE)) is None:
-        sys.meta_path.insert(0, _AfterImport(replace_state))
-    else:
-        replace_state(module)
-
-
-class _AfterImport:
-    """A finder and loader that lets Python import Django's module as usual, and then passes it to `then`."""
-
-    def __init__(self, then: Callable[[Any], None]) -> None:
-        self._then = then
-        self._loader: Any = None
-
-    def find_spec(self, fullname: str, path: object = None, target: object = None) -> ModuleSpec | None:  # noqa: ARG002
-        if fullname != _MODULE:
-            return None
-        sys.meta_path.remove(self)
-        spec: Any = find_spec(fullname)
-        self._loader, spec.loader = spec.loader, self
-        return cast("ModuleSpec", spec)
-
-    def create_module(self, spec: ModuleSpec) -> None:
-        """Let Python create the module."""
-
-    def exec_module(self, module: Any) -> None:
-        module.__loader__ = module.__spec__.loader = self._loader
-        self._loader.exec_module(module)
-        self._then(module)
+    after_import([_MODULE], replace_state)

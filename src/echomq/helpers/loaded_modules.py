@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from importlib.machinery import ModuleSpec
 from typing import Any
 
@@ -20,3 +21,10 @@ def loaded(name: str, *needed: str) -> Any:
     except Exception:  # noqa: BLE001  (a stub or a lazy module may raise anything)
         return None
     return module if is_ready else None
+
+
+def globals_of(module: object) -> dict[str, Any]:
+    """Return a copy of the globals of an entry of `sys.modules`, which may be any object."""
+    with suppress(Exception):
+        return dict(object.__getattribute__(module, "__dict__"))  # `vars` would make a lazy module load itself
+    return {}

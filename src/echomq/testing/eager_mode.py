@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager
@@ -11,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from types import TracebackType
 from typing import Any, Final, NoReturn, Self, TypeVar, cast
+lazy from multiprocessing import parent_process
 
 from echomq.app.app import App
 from echomq.app.client.loop_thread import LoopThread
@@ -24,6 +26,7 @@ from echomq.app.jobs.middleware import Layer
 from echomq.app.jobs.resuming.step_writes import in_callers_blocks
 from echomq.app.jobs.retry_snooze_discard import Suspended
 from echomq.app.payload import encoding
+from echomq.app.redirects import EAGER_IN_CHILD
 from echomq.helpers.callables import is_awaitable
 from echomq.identity.id_format import unix_ms
 from echomq.identity.minter import mint, wall_clock_ms
@@ -179,6 +182,7 @@ class Eager(Trial):
         self._own_ids: dict[str, str] = {}
         """Maps the server key of each own id to the job's id."""
         self._on_callers_loop = False
+        self._pid = os.getpid()
 
     # The methods behind `mq.clock`, `mq.enqueued()` and `mq.drain()`
 
@@ -394,6 +398,8 @@ class Eager(Trial):
     def _add(self, queue: str, payload: bytes, options: SendOptions, job_id: str | None = None) -> EagerJob:
         if (name := _name_in(payload)) in self.mq.internal_remotes and name not in self.mq.names:
             raise _no_server(f"the remote job {name!r}")
+        if os.getpid() != self._pid and self.mq.backend.test is self and parent_process() is not None:
+            raise EagerError(EAGER_IN_CHILD)  # the test would not see the job. Django's option `eager` is no test
         job = EagerJob(job_id or options.id or mint(), queue, payload, options.lane and lane_id(options.lane))
         if options.own_id is not None:
             key_name = keys(queue).own_id(options.own_id)
