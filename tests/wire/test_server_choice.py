@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +18,8 @@ from echomq.errors import EmbeddedServerError
 from echomq.wire import server_choice
 from echomq.wire.embedded import find_home
 from support import embedded
+from support.privileges import UNSHARE_PIDS
+from support.subprocesses import SOURCE
 
 
 @pytest.fixture(autouse=True)
@@ -124,6 +128,28 @@ def test_deployed_process_uses_a_folder_that_exists(shop, deployed) -> None:
     assert EchoMQ().backend.connections.server.source().home == shop / ".echomq"
 
 
+@pytest.mark.slow
+@pytest.mark.privileged("PID namespaces")
+@pytest.mark.parametrize(
+    ("command", "is_refused"),
+    [
+        ('exec "$0" choose.py', True),
+        ('"$0" choose.py; exit', True),
+        ('setsid -w "$0" choose.py; exit', False),
+        ('exec "$0" terminal.py', False),
+        ('CI=true "$0" choose.py', False),
+    ],
+    ids=["process 1", "its child", "docker exec", "nohup in a terminal", "CI"],
+)
+def test_main_command_of_a_container_without_a_terminal_is_deployed(shop, command, is_refused) -> None:
+    (shop / "choose.py").write_text("from echomq import EchoMQ; EchoMQ().backend.connections.server.source()")
+    (shop / "terminal.py").write_text("import os; os.open(os.ttyname(os.openpty()[1]), os.O_RDWR); import choose")
+    words = [*UNSHARE_PIDS, "setsid", "sh", "-c", command, sys.executable]
+    env = {"PATH": os.environ["PATH"], "PYTHONPATH": SOURCE}
+    done = subprocess.run(words, env=env, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    assert (done.returncode, "in a container no other container" in done.stderr) == (is_refused, is_refused), done
+
+
 def test_explicitly_chosen_embedded_server_logs_no_notice(caplog) -> None:
     choose(embedded=True)
     choose(home="data")
@@ -170,7 +196,7 @@ def test_folder_in_a_parent_directory_is_used_only_if_it_holds_data(monkeypatch,
         embedded.stop(above)
         assert find_home() == above
         choose()
-        assert "mkdir .echomq" in caplog.messages[-1]
+        assert str(above) in caplog.messages[-1]
 
         (blog / ".echomq").mkdir()
         assert find_home() == blog / ".echomq"

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from echomq.protocol.errors import EmbeddedServerError
+from echomq.protocol.errors import EmbeddedServerError, InvalidInputError
 from echomq.wire.embedded import folder
 from echomq.wire.embedded.folder import SOCKET_LIMIT, find_home, locate, open_folder
 from echomq.wire.embedded.start_on_demand import EmbeddedSource
@@ -53,6 +53,21 @@ def test_nearest_existing_folder_or_project_root_wins(project: Path) -> None:
     assert find_home() == project / "a" / ".echomq"
     (project / "a" / "b" / "pyproject.toml").touch()
     assert find_home() == project / "a" / "b" / ".echomq"
+
+
+@pytest.mark.parametrize("mark", ["a/.git", "a/b/.git", "a/manage.py"])
+def test_folder_above_a_project_is_refused_unless_it_is_in_a_project_too(project: Path, mark: str) -> None:
+    above, inner = project / ".echomq", (project / mark).parent
+    above.mkdir()
+    (above / "supervisor.pid").touch()
+    (project.parent / ".git").touch()
+    assert find_home() == above
+    (project / mark).touch()
+    with pytest.raises(InvalidInputError, match=f"the project {inner}, .*mkdir {inner}/.echomq.*ECHOMQ_HOME={above}"):
+        find_home()
+    assert find_home(may_share=True) == find_home(above) == above
+    (project / ".git").mkdir()
+    assert find_home() == above
 
 
 def test_search_skips_a_regular_file_named_echomq(project: Path) -> None:

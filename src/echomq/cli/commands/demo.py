@@ -47,7 +47,7 @@ def demo(
     from echomq.wire.embedded import find_home
 
     prepare()
-    home = find_home()
+    home = find_home(may_share=True)  # the demo has queues of its own
     server_folders = [str(home.resolve())]
     try:
         listing = (

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from echomq._system import system
-from echomq.protocol.errors import EmbeddedServerError
+from echomq.protocol.errors import EmbeddedServerError, InvalidInputError
 from echomq.wire.embedded import server_supervisor
 
 HOME_VARIABLE = "ECHOMQ_HOME"
@@ -23,6 +23,7 @@ SOCKET_LIMIT = system.SOCKET_PATH_BYTES
 """The maximum length of a Unix socket path, in bytes."""
 SHORT_ROOT = "/tmp"  # noqa: S108 - not $TMPDIR: every user of a folder must find the same socket
 PROJECT_FILE = "pyproject.toml"
+_PROJECT_MARKS = (PROJECT_FILE, ".git", "manage.py")
 _UNUSED_BYTES = 1 << 16
 """When checking whether a folder was ever used, a data file larger than this counts as used without being read."""
 
@@ -72,12 +73,11 @@ class Folder:
         return self.home / server_supervisor.SUPERVISOR_PID
 
 
-def find_home(explicit: str | os.PathLike[str] | None = None) -> Path:
+def find_home(explicit: str | os.PathLike[str] | None = None, *, may_share: bool = False) -> Path:
     """Return the folder to use: `explicit`, else `$ECHOMQ_HOME`, else `.echomq` in this directory or a parent.
 
-    The search goes up from the working directory and stops at the first directory with a `pyproject.toml` or an
-    `.echomq` that we own. The fallback is `./.echomq`. It also applies if the search finds only folders that were never
-    used, which would otherwise make unrelated projects share a server. Nothing is created.
+    Nothing is created. Unless `may_share`, raises `InvalidInputError` if that `.echomq` is above the project, in a
+    directory that is no project itself, since other projects would find it too.
     """
     named = os.fspath(explicit) if explicit is not None else os.environ.get(HOME_VARIABLE, "")
     if not isinstance(named, str):
@@ -94,6 +94,23 @@ def find_home(explicit: str | os.PathLike[str] | None = None) -> Path:
         raise EmbeddedServerError(
             f"embedded server: the working directory no longer exists; change to another one or set {HOME_VARIABLE}"
         ) from None
+    home = _search_upwards(here)
+    below = (each for each in (here, *here.parents) if home.parent in each.parents)
+    if not (may_share or _is_project(home.parent)) and (project := next(filter(_is_project, below), None)):
+        raise InvalidInputError(
+            f"the embedded server in {home} is outside the project {project}, so other projects could run its jobs; to "
+            f"give the project its own server, run `mkdir {shlex.quote(str(project / FOLDER_NAME))}`; to use that one "
+            f"and the jobs in it, set {HOME_VARIABLE}={shlex.quote(str(home))}"
+        )
+    return home
+
+
+def _search_upwards(here: Path) -> Path:
+    """Return `.echomq` in the first directory that has a `pyproject.toml` or an `.echomq` that we own.
+
+    The fallback is `here`. It also applies if the search finds only folders that were never used, which would otherwise
+    make unrelated projects share a server.
+    """
     nearest = None
     for directory in (here, *here.parents):
         home = directory / FOLDER_NAME
@@ -106,9 +123,8 @@ def find_home(explicit: str | os.PathLike[str] | None = None) -> Path:
     return here / FOLDER_NAME
 
 
-def is_borrowed(home: Path) -> bool:
-    """Return whether `find_home()` found `home` in a parent directory that is not marked as a project."""
-    return not (os.environ.get(HOME_VARIABLE) or home.parent == Path.cwd() or (home.parent / PROJECT_FILE).is_file())
+def _is_project(directory: Path) -> bool:
+    return any((directory / mark).exists() for mark in _PROJECT_MARKS)
 
 
 def _is_used(home: Path) -> bool:

@@ -14,7 +14,7 @@ from pathlib import Path
 from echomq._system import system
 from echomq.protocol.errors import EmbeddedServerError
 from echomq.wire.embedded import error_messages, locks, probe, server_supervisor
-from echomq.wire.embedded.folder import Folder, find_home, is_borrowed, locate, open_folder, unusable
+from echomq.wire.embedded.folder import Folder, find_home, locate, open_folder, unusable
 from echomq.wire.embedded.server_program import find_binary
 from echomq.wire.embedded.server_supervisor import Failure
 from echomq.wire.handshake import NotReadyError
@@ -43,8 +43,6 @@ class EmbeddedSource:
         self, home: str | os.PathLike[str] | None = None, *, durable: bool | None = None, start_s: float = START_S
     ) -> None:
         self.home = find_home(home)
-        self.borrowed = home is None and is_borrowed(self.home)
-        """Whether the folder was found in a parent directory, and so may belong to another project."""
         self.durable = durable
         self._start_s = start_s
         self._holder = object()
