@@ -4,6 +4,7 @@ import signal
 
 import pytest
 
+from support.requirements import require_linux
 from support.servers import wait_until
 from support.subprocesses import NOTING, starting
 
@@ -24,7 +25,8 @@ threading.Thread.run = run
 @atexit.register
 def wait_for_threads_that_were_told_to_end_earlier():
     for thread in threading.enumerate():
-        if thread.daemon and thread.name not in ("echomq signals", "echomq link", "echomq supervisor"):
+        is_late = thread.name in ("echomq signals", "echomq link", "echomq supervisor") or hasattr(thread, "interval")
+        if thread.daemon and not is_late:
             thread.join()
 """
 
@@ -32,6 +34,9 @@ TASKS = f"""{NOTING}
 import late_threads
 
 unclosed = open(here / "unclosed", "a")
+if "--preload" in sys.argv:
+    unclosed.write("import\\n")
+    __import__("gc").freeze()
 
 def write(text: str) -> bool:
     return unclosed.write(text + "\\n") > 0
@@ -54,6 +59,26 @@ def cancelled() -> None:
 """
 
 
+OPENING = f"""{NOTING}
+import atexit, gc, os
+
+frozen = os.open(here / "frozen", os.O_CREAT | os.O_APPEND | os.O_WRONLY)
+
+class Last:
+    def __del__(self, count=gc.get_freeze_count, file=frozen, write=os.write):
+        write(file, b"%r " % (count() > 0))
+
+sys.last = Last()
+files = []
+atexit.register(lambda: [file.write(", atexit") for file in files])
+
+@mq.job(name="opens", process=True)
+def opens() -> None:
+    files.append(open(here / "opened", "w"))
+    files[0].write("job")
+"""
+
+
 @pytest.fixture
 def start(tmp_path, server, queue):
     (tmp_path / "late_threads.py").write_text(LATE_THREADS)
@@ -61,6 +86,7 @@ def start(tmp_path, server, queue):
         yield start
 
 
+@pytest.mark.usefixtures("with_and_without_preload")
 @pytest.mark.parametrize(
     ("option", "workers"), [("--burst", 1), ("--grace=60", 1), ("--processes=2", 2)], ids=["burst", "signal", "two"]
 )
@@ -73,7 +99,15 @@ def test_text_that_jobs_wrote_to_an_open_file_is_flushed_at_the_exit(start, mq, 
         wait_until(lambda: worker.log.count(" job functions, ") == workers, what="the start of every worker")
         worker.signal(signal.SIGTERM)
     assert worker.wait() == 0
-    assert sorted((tmp_path / "unclosed").read_text().split()) == names
+    assert sorted((tmp_path / "unclosed").read_text().split()) == sorted(names + ["import"] * len(worker.templates()))
+
+
+def test_fork_flushes_what_a_job_opened_and_atexit_wrote_and_leaves_the_heap_frozen(start, mq, tmp_path):
+    require_linux("--preload")
+    job = mq.remote("opens").enqueue()
+    assert (start("--preload", "--burst", tasks=OPENING).wait(), job.state()) == (0, "completed")
+    assert (tmp_path / "opened").read_text() == "job, atexit"
+    assert sorted((tmp_path / "frozen").read_text().split()) == ["False", "True"], "only the first process unfreezes"
 
 
 def test_job_process_flushes_an_open_file_after_a_cancel_too(start, mq, tmp_path):

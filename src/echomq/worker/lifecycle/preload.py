@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import gc
+import io
 import re
 import sys
 import threading
@@ -13,6 +14,7 @@ from contextlib import contextmanager, suppress
 from importlib import import_module
 from pathlib import Path
 from typing import Final
+from weakref import WeakSet
 
 from echomq._system import system
 from echomq.app.app import App
@@ -31,6 +33,7 @@ _HARMLESS_THREADS: Final = re.compile(
 """Matches the names of threads that start again in a fork, or that a fork does not need. `_flush_loop` is Sentry's."""
 _PF_EXITING: Final = 0x4
 """The kernel's flag for a thread that is exiting, in the ninth field of its `stat` file."""
+_BUFFERED_FILES: Final = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 
 
 @contextmanager
@@ -46,14 +49,16 @@ def preloaded(address: Address, *, supervises: bool = False) -> Generator[App]:
     # Imported late, because the module needs Unix.
     from echomq.worker.child_processes.template_process import fork_template
 
+    files = WeakSet[io.IOBase]()
+    # Python doesn't close a fork's files at its exit, because the stack that it has inherited keeps them alive.
+    atexit.register(_flush_files, files)  # before the app's functions, so that it runs after them
     mq = address.load()
     with suppress(ImportError):
         import_module("uvloop")  # otherwise each child would import it for itself
     django_connections.close_before_fork()
     forks.close_before_preload()
-    for stream in (sys.stdout, sys.stderr):
-        with suppress(Exception):  # the app may have closed or replaced the stream
-            stream.flush()  # otherwise every child would write the buffered text again
+    gc.unfreeze()  # the app may have frozen its objects
+    _flush_files(files)  # otherwise every child would write the buffered text again
     gc.freeze()  # otherwise a child's first full collection would write to the shared pages, and so copy them
     try:
         template = fork_template(process_link.run_forked)
@@ -62,13 +67,21 @@ def preloaded(address: Address, *, supervises: bool = False) -> Generator[App]:
     process_link.use_template(template)
     _warn_of_connections(template.dropped_connections())
     _warn_of_threads()  # after the fork, because libraries such as OpenBLAS end their threads at a fork
-    atexit.register(gc.unfreeze)  # frozen objects are not finalized, so the app's open files would not be flushed
+    atexit.register(gc.unfreeze)  # frozen objects are not finalized, so the app's open files would not be closed
     try:
         yield mq
     finally:
         process_link.end_template()
         if supervises:
             own_process.call_after(0, _limit_exit)
+
+
+def _flush_files(known: WeakSet[io.IOBase]) -> None:
+    """Flush every open file. `known` remembers them, because a search of the frozen objects would copy them."""
+    known.update(each for each in gc.get_objects() if issubclass(type(each), _BUFFERED_FILES))
+    for file in (sys.stdout, sys.stderr, *known):
+        with suppress(Exception):  # the app may have closed it, or replaced a stream
+            file.flush()
 
 
 def _limit_exit() -> None:
