@@ -345,7 +345,7 @@ async def test_cancel_request_arriving_before_the_claim_reply_prevents_the_start
         scene.raw.execute("HDEL", scene.key("meta"), "paused")
         scene.server.freeze()
         beat = asyncio.ensure_future(consumer.beat())
-        await until(lambda: consumer._slots.asked)
+        await until(lambda: consumer._slots.is_claiming)
         consumer._on_event(event.encode())
         scene.server.thaw()
         await beat

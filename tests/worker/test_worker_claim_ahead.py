@@ -78,9 +78,9 @@ class Jam:
         await until(lambda: len(self.ran) >= self.count and not self.active())
 
 
-async def test_claim_ahead_respects_concurrency_and_job_order(mq: EchoMQ, working) -> None:
+async def test_claim_ahead_respects_concurrency_and_job_order(mq: EchoMQ, queue: str, working) -> None:
     jam = Jam(mq)
-    async with working() as worker:
+    async with working(queues=[queue]) as worker:
         await jam.is_full(worker)
         assert len(jam.ran) == 110
         beat = worker.consumers[0]._heartbeat.beat()
@@ -217,10 +217,12 @@ async def test_jobs_that_are_claimed_ahead_count_towards_the_limit_of_their_lane
     assert jam.ran == list(range(500))
 
 
-async def test_a_limited_lane_does_not_keep_other_jobs_from_being_claimed_ahead(mq: EchoMQ, working) -> None:
+async def test_a_limited_lane_does_not_keep_other_jobs_from_being_claimed_ahead(
+    mq: EchoMQ, queue: str, working
+) -> None:
     jam = Jam(mq)
     mq.lane("acme").limit(1)
-    async with working() as worker:
+    async with working(queues=[queue]) as worker:
         await jam.is_full(worker)
         await jam.finish()
 

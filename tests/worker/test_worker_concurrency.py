@@ -41,13 +41,13 @@ async def test_queues_share_concurrency_and_a_backlog_starves_no_other_queue(
     for number, job in enumerate(jobs):
         for _ in range(100 if number == 0 else 5):
             await job.aenqueue()
-    worker = Worker(mq, concurrency=4, burst=True)
+    worker = Worker(mq, concurrency=3, burst=True)
     worker.tell = lambda word: all_served.set()
     serving = asyncio.ensure_future(worker.serve())
     await all_served.wait()
-    await lockstep.run(80, slots=4)
+    await lockstep.run(80, slots=3)
     await serving
-    assert most == 4
+    assert most == 3
     assert len(order) == 110
     for number in range(1, QUEUES):
         last = max(place for place, which in enumerate(order) if which == number)

@@ -478,7 +478,6 @@ async def test_busy_queues_of_brief_jobs_claim_whole_turns(
 
     def noting(slots: Slots, jobs: int) -> int:
         set_aside = ask(slots, jobs)
-        slots.changed()
         claims.append((jobs if slots.takes_turns else 0, slots.line.ahead))
         return set_aside
 

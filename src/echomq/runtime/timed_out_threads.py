@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 class TimedOutThreads:
-    """Counts how many of a worker's `slots` are occupied by functions that keep running after their timeout."""
+    """Counts the functions that keep running after their timeout. `slots` is the most that one queue may use."""
 
     def __init__(self, slots: int) -> None:
         self.slots = slots
@@ -12,5 +12,5 @@ class TimedOutThreads:
 
     @property
     def hold_every_slot(self) -> bool:
-        """Whether the worker is stuck: it can start no job until a timed-out function returns."""
+        """Whether the worker is stuck: a queue may start no job until a timed-out function returns."""
         return self.count >= self.slots

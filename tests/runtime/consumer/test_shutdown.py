@@ -182,7 +182,7 @@ async def test_job_claimed_during_stop_is_released_without_running(scene: Consum
         (job_id,) = scene.enqueue(token=False)
         scene.server.freeze()
         beat = asyncio.ensure_future(consumer.beat())
-        await until(lambda: consumer._slots.asked)
+        await until(lambda: consumer._slots.is_claiming)
         stop = asyncio.ensure_future(consumer.stop(MINUTE))
         await asyncio.sleep(0)
         scene.server.thaw()

@@ -24,11 +24,11 @@ async def test_batch_queue_has_several_claims_in_flight_beside_a_busy_queue_and_
     assert (batches.claimable(), busy.claimable()) == (47, 10)
 
 
-async def test_claim_ahead_reserves_no_slot_while_more_are_in_use_than_the_queue_now_has() -> None:
+async def test_claim_ahead_books_no_slot_while_more_are_in_use_than_the_queue_now_has() -> None:
     slots = joined(None)
     slots.ask(10)
     slots.resize(4)
-    slots.allowance = 20
+    slots.allow_ahead(20, is_brief=False)
     slots.ask(slots.claimable())
     assert (slots.used, slots.ahead) == (10, 14)
 

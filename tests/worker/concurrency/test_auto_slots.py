@@ -123,7 +123,7 @@ async def test_auto_concurrency_grows_to_the_maximum_under_a_backlog(mq: EchoMQ,
             mq.enqueue_many(call.s() for _ in range(200))
         return most >= 14
 
-    async with working(concurrency="auto:14"):
+    async with working(concurrency="auto:14", queues=[queue]):
         await until(keep_backlog)
     assert most == 14
 

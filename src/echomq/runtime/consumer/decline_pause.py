@@ -33,8 +33,8 @@ class DeclinePause:
         if self._timer is not None:
             self._timer.cancel()
         self._timer = loop.call_at(max(self._ends_at, loop.time() + _FOR_LANE_S if job.group else 0), self._end)
-        self._slots.is_pausing = True
+        self._slots.pause(True)
 
     def _end(self) -> None:
-        self._slots.is_pausing = False
+        self._slots.pause(False)
         self._wake()

@@ -2,7 +2,7 @@
 
 A job counts as long until jobs with its name have run quickly. A claim cannot select jobs by name, so a queue that has
 had no quick jobs claims only as many jobs as it has capacity for long jobs. Any other queue claims freely, and hands
-back the long jobs that exceed that capacity. For the slots that a claim reserves, see `slots.py`.
+back the long jobs that exceed that capacity. Old jobs (see `slots.py`) count as long.
 """
 
 from __future__ import annotations
@@ -91,14 +91,14 @@ class LongJobs:
         self._long: set[ActiveJob] = set()
         self._overrun: set[ActiveJob] = set()
         """Running jobs that have already been recorded as a long run."""
-        self._asked = self._granted = 0
+        self._asked = self._granted = self._old_jobs = 0
         self._quick_needed = 1
         self._review_at = 0.0
 
     @property
     def state(self) -> object:
         """A value that changes when this queue changes its own `limit`, or that of another queue."""
-        return len(self._long) + self._asked, self._quick_needed > 0
+        return len(self._long) + self._asked + self._old_jobs, self._quick_needed > 0
 
     def limit(self, promised: int = 0) -> int | None:
         """Return how many jobs the queue may claim, or None if they are expected to be quick."""
@@ -118,6 +118,10 @@ class LongJobs:
         if set_aside:
             self._asked -= set_aside
             self._count()
+
+    def count_old_jobs(self, jobs: int) -> None:
+        self._old_jobs = jobs
+        self._count()
 
     def admit(self, claimed: list[ActiveJob]) -> list[ActiveJob]:
         """Count the long jobs among those just claimed, and return those over the limit, which must be handed back."""
@@ -154,4 +158,4 @@ class LongJobs:
         self._count()
 
     def _count(self) -> None:
-        self._reserved.hold(self, len(self._long) + self._asked)
+        self._reserved.hold(self, len(self._long) + self._asked + self._old_jobs)

@@ -54,7 +54,7 @@ class RoundTrip:
         self.asked = 0
         """How many jobs the round trip's claim requests."""
         self.long_slots = 0
-        """How many slots for long jobs are reserved for the claim."""
+        """How many slots for long jobs are set aside for the claim."""
         self.joined = False
         """Whether the first call both completes finished jobs and claims new jobs.
 

@@ -117,8 +117,7 @@ class Sprints:
         Return False if it is left to the event loop to start the next job.
         """
         slots, runner, began_at = self._slots, self._runner, monotonic()
-        # At a stop, no job is left without a slot, so none starts here.
-        if not (self.are_on and (slots.allowance or len(slots.unstarted) > slots.reserved) and slots.reserve(1)):
+        if not (self.are_on and slots.book_for_sprint()):
             return False
         sprint = _Sprint(list(slots.unstarted))
         context, until = self._context.copy(), min(began_at + SPRINT_S, start_by)
@@ -131,10 +130,10 @@ class Sprints:
         finally:  # a signal handler may raise, and the jobs that have run must not start again
             self._judge(len(sprint.done), monotonic() - began_at)
             for outcome in sprint.done:
-                runner.end(slots.unstarted.popleft(), outcome)
+                runner.end(slots.ran_in_sprint(), outcome)
             if sprint.running is not None:
-                slots.reserved -= 1
-                runner.watch_thread(*sprint.running, [slots.unstarted.popleft().claimed_at])
+                slots.start_next()
+                runner.watch_thread(*sprint.running, [sprint.running[0].claimed_at])
         return not sprint.needs_loop
 
     def _judge(self, jobs: int, took_s: float) -> None:

@@ -17,7 +17,6 @@ from echomq.runtime.consumer.consumer import Consumer
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Retry, Waiting, is_last_attempt
 from echomq.runtime.thread_pool import ThreadPool
-from echomq.runtime.timed_out_threads import TimedOutThreads
 from echomq.worker.concurrency.auto_concurrency import AutoConcurrency, Reading
 from echomq.worker.execution.job_run import Run
 
@@ -63,12 +62,12 @@ class AutoSlots:
         self._consumers = consumers
         self._shared = shared
         self._threads = threads
-        parts = [consumer.internal_make_resizable(threads, self._on_job_ended) for consumer in consumers]
-        self._queue_slots = [slots for slots, _ in parts]
-        self._timed_out: set[TimedOutThreads] = {timed_out for _, timed_out in parts}
+        self._most = most
+        self._queue_slots = [consumer.internal_make_resizable(threads, self._on_job_ended) for consumer in consumers]
         self._timer_lateness = _TimerLateness()
         self._rule = AutoConcurrency(shared.slots, most, self._read())
         self._review_at = 0.0
+        self._old_jobs = 0
 
     async def keep_reviewing(self) -> None:
         """Review the number of slots and end idle threads until cancelled, even while no job ends."""
@@ -110,18 +109,22 @@ class AutoSlots:
         self._review_at = reading.now + _REVIEW_S
         self._timer_lateness.measure()
         self._rule.review(reading)
-        if (count := self._rule.slots) != self._shared.slots:
-            log.debug("the worker will now run %d jobs at once", count)
-            self._shared.internal_line.slots = count
-            if self._shared.reserved is not None:
-                self._shared.reserved.slots = count
-            for timed_out in self._timed_out:
-                timed_out.slots = count
-            for slots in self._queue_slots:
-                slots.resize(count)
+        self._resize()
         # An idle thread may keep a database connection that a job or another program needs. A surplus thread that is
         # still busy ends at a later review.
-        self._threads.end_threads_above(count)
+        self._threads.end_threads_above(self._rule.slots)
+
+    def fit_old_jobs(self) -> None:
+        """Add a slot for each job that the replaced workers still run, so that those count only against `most`."""
+        self._old_jobs = sum(slots.old_jobs for slots in self._queue_slots)
+        self._resize()
+
+    def _resize(self) -> None:
+        if (count := min(self._rule.slots + self._old_jobs, self._most)) != self._shared.slots:
+            log.debug("the worker will now run %d jobs at once", count)
+            self._shared.internal_resize(count)
+            for slots in self._queue_slots:
+                slots.resize(count)
 
 
 def _dies(active: ActiveJob) -> bool:
