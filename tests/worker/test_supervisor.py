@@ -47,6 +47,12 @@ async def held(number: int) -> None:
         await asyncio.sleep(0.01)
     await work.aenqueue(number)
 
+@mq.job(name="gated")
+async def gated(number: int) -> None:
+    note("begun", number)
+    while not (here / f"end {number}").exists():
+        await asyncio.sleep(0.01)
+
 @mq.job(name="outlasts")
 async def outlasts(number: int) -> None:
     # Ends a little after its worker was told to stop.
@@ -66,6 +72,11 @@ def hoard(number: int) -> None:
 def may_crash() -> None:
     if (here / "crash").exists():
         os.abort()
+
+@mq.on_shutdown
+def may_linger() -> None:
+    while (here / "slow exit").exists():
+        time.sleep(0.01)
 """
 )
 
@@ -80,7 +91,7 @@ def start(tmp_path: Path, server: Server, queue: str) -> Iterator[Start]:
 def app(mq: EchoMQ) -> EchoMQ:
     """An app with the same job names as `TASKS`, for enqueuing."""
     mq.job(name="work")(lambda number, seconds=0.0: None)
-    for name in ("hoard", "hang", "held", "outlasts"):
+    for name in ("hoard", "hang", "held", "gated", "outlasts"):
         mq.job(name=name)(lambda number: None)
     return mq
 
@@ -292,15 +303,37 @@ def test_burst_runs_jobs_enqueued_late_by_a_replaced_worker(start: Start, app: E
     assert [number for number, _ in noted(tmp_path / "done")] == [1, 0]
 
 
-@pytest.mark.chaos
-def test_long_jobs_with_max_jobs_1_start_only_one_replacement_worker(start: Start, app: EchoMQ) -> None:
-    for number in range(3):
-        app.jobs["held"].enqueue(number)
-    process = start("--max-jobs", "1", "--concurrency", "1", "--grace", "0")
-    wait_until(lambda: process.log.count("and then be replaced") >= 2, what="two workers at their limit")
-    process.signal(signal.SIGTERM)
-    assert process.wait() == 0
-    assert len(process.workers()) == 2
+@pytest.mark.slow
+@pytest.mark.parametrize("slots", [1, 2])
+def test_jobs_of_replaced_workers_keep_their_slots_until_they_end_or_their_worker_dies(
+    start: Start, app: EchoMQ, queue: str, tmp_path: Path, slots: int
+) -> None:
+    def settles_at(jobs: int) -> list[int]:
+        """Wait for the heartbeat of the worker that has no slot. It would have claimed before that."""
+        wait_until(lambda: seen(app, queue).intersection(process.workers()[jobs:]), what="the next worker")
+        assert app.run(metrics.counts(queue)).pending == len(held) - jobs
+        return process.workers()
+
+    (tmp_path / "slow exit").touch()
+    held = [app.jobs["gated"].enqueue(number) for number in range(5)]
+    process = start("--max-jobs", "1", "--concurrency", str(slots), "--grace", "0")
+    first, *_ = settles_at(slots)
+    (tmp_path / "end 0").touch()
+    wait_until(lambda: len(noted(tmp_path / "begun")) > slots, what="a job in the free slot")
+    assert alive(first), "the slot is free although the worker has yet to exit"
+    (tmp_path / "slow exit").unlink()
+    os.kill(settles_at(slots + 1)[1], signal.SIGKILL)
+    settles_at(slots + 2)
+
+
+@pytest.mark.slow
+def test_worker_is_replaced_when_timed_out_threads_hold_all_slots_that_their_queue_may_use(
+    start: Start, app: EchoMQ, queue: str, tmp_path: Path
+) -> None:
+    app.enqueue_many(app.jobs["hang"].s(number) for number in range(4))
+    start("--max-jobs", "1000", "--concurrency", "4", "--queue", queue, "--queue", "idle")
+    wait_until(lambda: len(noted(tmp_path / "begun")) == 4, what="the fourth job")
+    assert sorted(Counter(pid for _, pid in noted(tmp_path / "begun")).values()) == [1, 3]
 
 
 @pytest.mark.slow

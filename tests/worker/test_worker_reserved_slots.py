@@ -1,4 +1,4 @@
-"""Long jobs leave a slot for each other queue; quick jobs use them all."""
+"""Long jobs leave a slot for each other queue; quick jobs of one queue use all but one."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ import pytest
 
 from echomq import EchoMQ, Worker, metrics
 from echomq.runtime.consumer import reserved_slots
+from echomq.worker.concurrency.auto_concurrency import AutoConcurrency
 from support.consumer_scene import until
 from support.servers import Server
 
@@ -88,9 +89,13 @@ async def test_two_queues_of_long_jobs_leave_a_slot_for_the_third_queue(server: 
         await studio.completed(1)
 
 
-@pytest.mark.parametrize(("name", "running"), [("mail", 4), ("film", 3)])
-async def test_only_job_names_known_to_be_short_can_use_every_slot(server: Server, name: str, running: int) -> None:
-    async with Studio(server, 2, concurrency=4).serving() as studio:
+@pytest.mark.parametrize(
+    ("name", "slots", "queues", "running"), [("mail", 4, 3, 3), ("film", 4, 3, 2), ("mail", 3, 2, 3), ("mail", 4, 1, 4)]
+)
+async def test_job_names_known_to_be_short_leave_one_of_four_or_more_slots_to_other_queues(
+    server: Server, name: str, slots: int, queues: int, running: int
+) -> None:
+    async with Studio(server, queues, concurrency=slots).serving() as studio:
         await studio.send("mail", "q0", wait=False)
         await studio.completed(1)
         await studio.send(name, "q0", 8)
@@ -102,18 +107,52 @@ async def test_only_job_names_known_to_be_short_can_use_every_slot(server: Serve
     assert not studio.worker.consumers[0].released_at_stop
 
 
+async def test_queue_whose_short_jobs_start_to_hang_does_not_stop_another(server: Server) -> None:
+    async with Studio(server, 2).serving() as studio:
+        await studio.send("mail", "q0", 200, wait=False)
+        await studio.completed(200)
+        await studio.send("mail", "q0", 20)
+        await studio.settles_at(q0=9)
+        await studio.send("mail", "q1", 5, wait=False)
+        await studio.completed(205)
+
+
+@pytest.mark.parametrize(
+    ("queues", "concurrency", "old", "running"),
+    [
+        (1, 4, {"q0": 3}, 1),
+        (1, 4, {"removed": 1, "q0": 1}, 2),
+        (2, 4, {"q1": 2}, 2),
+        (3, 6, {"q0": 3}, 1),
+        (1, "auto:50", {"q0": 20}, 10),
+        (1, "auto:25", {"q0": 20}, 5),
+    ],
+)
+async def test_jobs_of_a_replaced_worker_use_slots_as_long_jobs_until_they_end(
+    server: Server, queues: int, concurrency: int | str, old: dict[str, int], running: int, monkeypatch
+) -> None:
+    monkeypatch.setattr(AutoConcurrency, "review", lambda *_: None)
+    studio = Studio(server, queues, concurrency=concurrency)
+    studio.worker.internal_old_jobs.update(old)
+    await studio.send("film", "q0", 30)
+    async with studio.serving():
+        await studio.settles_at(q0=running)
+        await asyncio.to_thread(studio.worker.internal_old_jobs.update, {})
+        await studio.settles_at(q0=concurrency - (queues - 1) if isinstance(concurrency, int) else 10)
+
+
 async def test_short_job_name_is_treated_as_long_after_one_long_run(
     server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = reserved_slots.monotonic
-    async with Studio(server, 2, concurrency=4).serving() as studio:
+    async with Studio(server, 3, concurrency=4).serving() as studio:
         await studio.send("mail", "q0", wait=False)
         await studio.completed(1)
         await studio.send("mail", "q0")
         await studio.settles_at(q0=1)
         monkeypatch.setattr(reserved_slots, "monotonic", lambda: now() + 61)
         await studio.send("mail", "q0", 8)
-        await studio.settles_at(q0=3)
+        await studio.settles_at(q0=2)
 
 
 async def test_strict_order_reserves_no_slots(server: Server) -> None:

@@ -96,13 +96,14 @@ def at_fork(**hooks: Callable[[], object]) -> None:
 # Child processes
 
 
-def start_python(arguments: Sequence[str], folder: Path | None, sockets: Sequence[int]) -> subprocess.Popen[bytes]:
+def start_python(
+    command: Sequence[str], env: dict[str, str], folder: Path | None, sockets: Sequence[int]
+) -> subprocess.Popen[bytes]:
     """Start a child Python process with no stdin, in its own process group so that Ctrl-C does not reach it.
 
     The child can open `sockets` with `inherited_socket`.
     """
-    command = [sys.executable, *arguments]
-    return subprocess.Popen(command, cwd=folder, stdin=subprocess.DEVNULL, pass_fds=sockets, process_group=0)
+    return subprocess.Popen(command, env=env, cwd=folder, stdin=subprocess.DEVNULL, pass_fds=sockets, process_group=0)
 
 
 def socket_pair() -> tuple[socket.socket, socket.socket]:

@@ -107,18 +107,21 @@ def _borrowed(fd: int) -> Generator[socket.socket]:
 # Child processes
 
 
-def start_python(arguments: Sequence[str], folder: Path | None, sockets: Sequence[int]) -> subprocess.Popen[bytes]:
+def start_python(
+    command: Sequence[str], env: dict[str, str], folder: Path | None, sockets: Sequence[int]
+) -> subprocess.Popen[bytes]:
     """Start a child Python process, and pass `sockets` to it.
 
     Each socket is duplicated for the child with `socket.share`, and the resulting data is written to the child's stdin.
     """
     # A virtual environment's python.exe is only a launcher, and the real interpreter gets another pid. So start the
     # real interpreter directly, as `multiprocessing` does.
-    real: str = getattr(sys, "_base_executable", sys.executable)
+    python, *arguments = command
+    real: str = getattr(sys, "_base_executable", python)
     process = subprocess.Popen(
         [real, *arguments],
         cwd=folder,
-        env=None if real == sys.executable else os.environ | {"__PYVENV_LAUNCHER__": sys.executable},
+        env=env if real == python else env | {"__PYVENV_LAUNCHER__": python},
         stdin=subprocess.PIPE,
         creationflags=subprocess.CREATE_NEW_PROCESS_GROUP,
     )

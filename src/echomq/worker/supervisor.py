@@ -12,12 +12,13 @@ import os
 import signal
 import threading
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from queue import Empty, SimpleQueue
+from subprocess import SubprocessError
 from typing import Any, Final, Unpack
 
 from echomq._system import system
@@ -36,12 +37,15 @@ from echomq.worker.child_processes.process_link import (
     ProcessLink,
     current_folder,
     exit_text,
+    is_preloaded,
     start,
 )
+from echomq.worker.child_processes.release import Release, follow_links, keep_release
 from echomq.worker.concurrency.concurrency_option import CONCURRENCY, slot_range
 from echomq.worker.concurrency.cpus import usable_cpus
 from echomq.worker.lifecycle.exit_watch import limit_exit
 from echomq.worker.lifecycle.main_guard import line_imported_by_child, missing_guard, unguarded_line
+from echomq.worker.lifecycle.old_jobs import OldJobs
 from echomq.worker.lifecycle.own_process import MARGIN_S, leave_pid_1, leftover_threads
 from echomq.worker.lifecycle.reload import watch
 from echomq.worker.lifecycle.signals import ignore_stop_signals, supervisor_signals
@@ -120,12 +124,14 @@ class Supervisor:
         self._startup_error: EchoMQError | None = None
         self._to_replace: deque[_SupervisedWorker] = deque()
         self._killed: set[_Child] = set()
+        self._release = Release()
 
     def run(self) -> None:
         """Supervise until SIGTERM or SIGINT, or until every worker has finished its burst.
 
         The first signal gives running jobs their grace period, and a second hands them back at once. Without a
-        terminal, SIGHUP replaces the workers one by one. Outside the main thread no signals are handled; use `stop`.
+        terminal, SIGHUP replaces the workers one by one, from the release that a symbolic link then leads to. Outside
+        the main thread no signals are handled; use `stop`.
 
         If the first worker cannot start, its message is raised as `InvalidInputError` or `EchoMQError`. With `burst`,
         `EchoMQError` is raised at the fifth crash before any worker has served. If a worker had to be killed, it is
@@ -134,6 +140,8 @@ class Supervisor:
         if where := line_imported_by_child() or unguarded_line(self._address):
             raise missing_guard(where)
         protect_loggers()
+        keep_release()
+        self._folder = current_folder()  # a later deploy may delete it
         leave_pid_1()
         system.use_utf8()  # the workers use UTF-8 too, and write to the same streams
         watcher = watch(Path.cwd(), self._queue_reload) if self._reload else None
@@ -217,15 +225,18 @@ class Supervisor:
 
     def _launch(self, place: _SupervisedWorker) -> None:
         label = f"echomq worker {self._address.target} {place.number}/{len(self._places)}"
-        main = partial(run_supervised, self._address, self._options, number=place.number - 1, is_first=not self._served)
+        main = partial(run_supervised, self._address, self._options, self._old_jobs(place.number))
+        main = partial(main, number=place.number - 1, is_first=not self._served)
         try:
-            folders = last_folders(self._address, current_folder())
-            process, end = start(main, label, signal.SIGTERM, imports=(__name__,), last_folders=folders)
+            folder, last = self._folder, last_folders(self._address, self._folder)
+            process, end = start(
+                main, label, signal.SIGTERM, folder, imports=(__name__,), last_folders=last, release=self._release
+            )
         except OSError as error:
             self._restart_later(place, f"could not be started: {error}")
             return
         child = place.child = _Child(process, ProcessLink(end))
-        reader = threading.Thread(target=self._read_messages, args=(child,), name="echomq link", daemon=True)
+        reader = threading.Thread(target=self._read_messages, args=(place, child), name="echomq link", daemon=True)
         waiter = threading.Thread(
             target=self._wait_for_exit, args=(place, child, reader), name="echomq child", daemon=True
         )
@@ -242,18 +253,18 @@ class Supervisor:
         place.due_at = child.began + _SLOW_START_S
         log.info("worker %d is process %d", place.number, process.pid)
 
-    def _read_messages(self, child: _Child) -> None:
+    def _read_messages(self, place: _SupervisedWorker, child: _Child) -> None:
         with suppress(LinkClosedError):
             while True:
                 message = child.link.receive()
-                self._events.put(partial(self._on_message, child, *message))
+                self._events.put(partial(self._on_message, place, child, *message))
 
     def _wait_for_exit(self, place: _SupervisedWorker, child: _Child, reader: threading.Thread) -> None:
         code = child.process.wait()
         reader.join(_LAST_MESSAGE_S)
         self._events.put(partial(self._on_exit, place, child, code))
 
-    def _on_message(self, child: _Child, kind: str, *more: Any) -> None:
+    def _on_message(self, place: _SupervisedWorker, child: _Child, kind: str, *more: Any) -> None:
         match kind:
             case "serving":
                 child.served = True
@@ -264,10 +275,20 @@ class Supervisor:
                             self._launch(other)
                 self._replace_next()
             case "worn":
-                child.recycled_after = int(more[0])
+                child.recycled_after, child.unfinished = more
+                self._send_old_jobs(place.number)
                 self._start_successors()
             case _:
                 child.refusal = more
+
+    def _old_jobs(self, number: int) -> dict[str, int]:
+        """Return how many jobs of each queue the replaced workers with this number still run."""
+        old = (place.child for place in self._retiring if place.number == number and place.child is not None)
+        return dict(sum((Counter(child.unfinished) for child in old), Counter[str]()))
+
+    def _send_old_jobs(self, number: int) -> None:
+        if (successor := self._places[number - 1].child) is not None:
+            successor.link.send("old jobs", self._old_jobs(number))
 
     def _start_successors(self) -> None:
         """Start replacements for the workers that have reached a recycling limit and are finishing their jobs."""
@@ -286,6 +307,7 @@ class Supervisor:
         self._retiring.remove(place)
         if self._stopping:
             return
+        self._send_old_jobs(place.number)
         # In burst mode, the successor may have found the queues empty before the retired worker's last jobs enqueued
         # more jobs. So make sure that a worker checks the queues again.
         successor = self._places[place.number - 1]
@@ -398,10 +420,17 @@ class Supervisor:
                 self._send_stop(place, min(_RELOAD_S, self._grace_s))
 
     def _replace_all(self) -> None:
-        if not self._stopping:
-            log.info("received SIGHUP: replacing the workers one at a time")
-            self._to_replace = deque(place for place in self._places if place.child is not None)
-            self._replace_next()
+        if self._stopping:
+            return
+        try:
+            self._release = Release() if is_preloaded() else follow_links(self._folder)
+        except (OSError, SubprocessError) as error:
+            log.error("received SIGHUP, but the new release cannot start, so the workers stay: %s", error)
+            return
+        where = self._folder and self._release.locate(self._folder)
+        log.info("received SIGHUP: replacing the workers one at a time, in %s", where)
+        self._to_replace = deque(place for place in self._places if place.child is not None)
+        self._replace_next()
 
     def _replace_next(self) -> None:
         """Replace the next worker, once all workers are serving."""
@@ -422,6 +451,8 @@ class _Child:
         self.served = self.stopping = self.stopping_at_once = False
         self.recycled_after: int | None = None
         """How many jobs the worker had claimed when it reached a recycling limit."""
+        self.unfinished: dict[str, int] = {}
+        """How many jobs of each queue it still runs, once it has reached that limit."""
         self.may_miss_jobs = False
         """Whether this worker was already serving when the worker that it replaces exited.
 
@@ -461,17 +492,23 @@ def _address(app: App | Address | str) -> Address:
 
 
 def run_supervised(
-    address: Address, options: Mapping[str, Any], link: ProcessLink, *, number: int, is_first: bool
+    address: Address,
+    options: Mapping[str, Any],
+    old_jobs: dict[str, int],
+    link: ProcessLink,
+    *,
+    number: int,
+    is_first: bool,
 ) -> int:
     """The main function of a supervised worker (a `ChildMain`)."""
     os.environ[PROCESS_VARIABLE] = str(number)
-    listener = _SupervisorListener(link, options.get("grace", GRACE))
+    listener = _SupervisorListener(link, options.get("grace", GRACE), OldJobs(old_jobs))
     listener.start()
     try:
         worker = Worker(address.load(), address=address, **options)
         worker.supervised = True
         worker.internal_set_number(number, is_first=is_first)
-        worker.tell = link.send
+        worker.tell, worker.internal_old_jobs = link.send, listener.old_jobs
         listener.worker = worker
         worker.run()
     except EchoMQError as error:
@@ -485,11 +522,12 @@ def run_supervised(
 
 
 class _SupervisorListener(threading.Thread):
-    """Receives the supervisor's stop requests. Starts before the app is imported."""
+    """Receives the supervisor's stop requests and its counts of old jobs. Starts before the app is imported."""
 
-    def __init__(self, link: ProcessLink, grace: Seconds) -> None:
+    def __init__(self, link: ProcessLink, grace: Seconds, old_jobs: OldJobs) -> None:
         super().__init__(name="echomq supervisor", daemon=True)
         self._link = link
+        self.old_jobs = old_jobs
         self.grace_s = min(nonnegative_ms("grace", grace) / 1_000, _MAX_GRACE_S)
         self.worker: Worker | None = None
         self._has_served = False
@@ -497,15 +535,18 @@ class _SupervisorListener(threading.Thread):
     def forget_worker(self) -> None:
         """Drop the worker that has ended. Python doesn't flush the open files of an app that this thread refers to."""
         self._has_served = True
-        self.worker = None
+        self.worker, self.old_jobs = None, OldJobs({})
 
     def run(self) -> None:
         while True:
             try:
-                kind, *grace_s = self._link.receive()
+                kind, *more = self._link.receive()
             except LinkClosedError:
                 break
-            self._stop_worker(*grace_s, at_once=kind == "now")
+            if kind == "old jobs":
+                self.old_jobs.update(*more)
+            else:
+                self._stop_worker(*more, at_once=kind == "now")
         self._stop_worker(at_once=False)
         threading.Event().wait(self.grace_s + MARGIN_S)
         self._stop_worker(at_once=True)

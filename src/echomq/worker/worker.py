@@ -10,7 +10,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial
@@ -45,6 +45,7 @@ from echomq.worker.checks.missing_data import DataWatch, missing_folder, report_
 from echomq.worker.checks.queue_scan import scan_for_queues
 from echomq.worker.checks.server_wait import ServerWait
 from echomq.worker.child_processes.process_pool import JobProcess, ProcessPool
+from echomq.worker.child_processes.release import keep_release
 from echomq.worker.concurrency.concurrency_option import CONCURRENCY, MAX_CONCURRENCY, plain_auto_max, slot_range
 from echomq.worker.concurrency.cpus import usable_cpus
 from echomq.worker.concurrency.queue_weights import (
@@ -74,6 +75,7 @@ from echomq.worker.inside_job_process.main_loop import run_job_process
 from echomq.worker.job_digests import JobDigests
 from echomq.worker.lifecycle import periodic_tasks
 from echomq.worker.lifecycle.main_guard import line_imported_by_child, missing_guard, unguarded_line
+from echomq.worker.lifecycle.old_jobs import OldJobs, reporting_unfinished_jobs
 from echomq.worker.lifecycle.own_process import warn_if_monkey_patched
 from echomq.worker.lifecycle.pool_loading import PoolLoading
 from echomq.worker.lifecycle.process_owner import ProcessOwner
@@ -122,9 +124,9 @@ class Worker:
             one. Default: all the app's queues.
         order: With `"strict"`, a queue is served only while those before it have nothing to run.
         concurrency: How many jobs run at once, across all queues. Unless the order is strict, jobs that take over a
-            second leave one slot free for each other queue, up to half of all slots. The jobs of batch functions take
-            no slots. With `"auto:50"` the number varies from 10 to 50. Plain `"auto"` goes up to 200, or to 25 if
-            Django has a database without a connection pool. Default: 10.
+            second leave one slot free for each other queue, up to half of all slots, and no queue holds all of four or
+            more. The jobs of batch functions take no slots. With `"auto:50"` the number varies from 10 to 50. Plain
+            `"auto"` goes up to 200, or to 25 if Django has a database without a connection pool. Default: 10.
         burst: Stop when no job is running or ready to run. Jobs that are scheduled for later stay.
         grace: How long running jobs get to finish after a stop. Then they go back to the queue, which does not count as
             a failure. Default: 30 seconds.
@@ -231,7 +233,8 @@ class Worker:
         self.supervised = False
         """Whether a supervisor controls the worker. If so, repeated signals do not shorten the grace period."""
         self.tell: Callable[..., None] = lambda *_: None
-        """Sends a message to the supervisor: `serving`, or `worn` with the number of jobs claimed."""
+        """Sends a message to the supervisor: `serving`, or `worn` with the numbers of claimed and unfinished jobs."""
+        self.internal_old_jobs = OldJobs({})
         self.worn: str | None = None
         """Why the worker stopped in order to be replaced by a fresh process, or None."""
         self.standalone = False
@@ -280,6 +283,8 @@ class Worker:
                 cause.
         """
         protect_loggers()
+        if self._mq.backend.test is None:
+            keep_release()
         warn_if_monkey_patched()
         address = self._address_for_children()
         for job in self._mq.jobs.values():
@@ -472,7 +477,9 @@ class Worker:
             from echomq.worker.concurrency.auto_slots import AutoSlots  # lazy import: only `auto` needs this module
 
             auto_slots = AutoSlots(with_slots, self._shared_concurrency, threads, self._max_concurrency)
+            self.internal_old_jobs.count_in(self._consumer_of, then=auto_slots.fit_old_jobs)
             return in_background(auto_slots.keep_reviewing)
+        self.internal_old_jobs.count_in(self._consumer_of)
         return in_background(partial(watch_slots, self._short_of_slots, with_slots, self._concurrency))
 
     def _open_pool(self, stack: AsyncExitStack, name: str, address: Address) -> ProcessPool:
@@ -660,7 +667,6 @@ class Worker:
         self.worn = await limit_reached(self._shared_concurrency, self._max_rss, needs_replacing, unfinished_jobs)
         self._stopping.stop_claiming()
         log.info("%s; it will finish its active jobs and then be replaced", self.worn)
-        self.tell("worn", self._claimed())
 
     async def _until_empty(self) -> None:
         """Wait until a burst is over: a round of claims finds nothing.
@@ -691,8 +697,10 @@ class Worker:
         return sum(consumer.tally.claimed for consumer in self._consumers)
 
     async def _shut_down(self) -> None:
+        is_worn, report = self.worn is not None, partial(self.tell, "worn", self._claimed())
         try:
-            await self._stopping.shut_down(is_worn=self.worn is not None)
+            async with reporting_unfinished_jobs(self._consumer_of, report) if is_worn else nullcontext():
+                await self._stopping.shut_down(is_worn=is_worn)
         except Exception as error:  # noqa: BLE001  (`serve` raises it)
             self._owner.note_cut_short()
             self._breakdown.record("its stop", error)

@@ -17,6 +17,7 @@ import typing_extensions
 
 import echomq
 from echomq.worker.child_processes.import_paths import path_for_child
+from echomq.worker.child_processes.release import Release
 from support.machine_load import stretched
 from support.requirements import require_linux
 from support.subprocesses import PRELOAD
@@ -188,7 +189,7 @@ class Folder(str, Enum):  # noqa: UP042  (unlike with `StrEnum`, `str()` gives t
 
 def test_path_for_a_child_has_the_usable_entries_once(monkeypatch):
     monkeypatch.setattr(sys, "path", ["", "/größe", Path("/ignored"), None, Folder.VENDOR, "/listed"])
-    path = path_for_child([Path("/listed"), Path("/ignored"), Path("/last"), Path("/last")])
+    path = path_for_child([Path("/listed"), Path("/ignored"), Path("/last"), Path("/last")], Release())
     assert list(map(os.fsdecode, path)) == ["", "/größe", "/vendor", "/listed", "/ignored", "/last"]
 
 

@@ -13,6 +13,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from echomq.worker.child_processes.release import Release
+
 STANDARD_LIBRARY: Final = str(Path(pickle.__file__).parent)
 ECHOMQ_FOLDER: Final = str(Path(__file__).parents[3])
 
@@ -26,9 +28,10 @@ def library_folders() -> dict[str, str]:
     return {name: str(file.parents[1 if file.stem == "__init__" else 0]) for name, file in files.items()}
 
 
-def path_for_child(last_folders: Sequence[Path]) -> list[bytes]:
+def path_for_child(last_folders: Sequence[Path], release: Release) -> list[bytes]:
     """Return `sys.path` for the first message, followed by those of `last_folders` that it lacks."""
     entries: list[object] = [*sys.path]
-    path = [entry for entry in entries if isinstance(entry, str)]  # imports ignore other entries, such as a `Path`
-    path += [folder for folder in dict.fromkeys(map(str, last_folders)) if folder not in path]
+    path = [release.locate(entry) for entry in entries if isinstance(entry, str)]  # imports ignore other entries
+    last = (*release.search_path, *map(release.locate, last_folders))
+    path += [folder for folder in dict.fromkeys(last) if folder not in path]
     return [os.fsencode(entry) for entry in path]  # msgpack takes neither a subclass of `str` nor invalid UTF-8

@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from echomq._startup import pause_collector, resume_collector
 from echomq._system import system
 from echomq.worker.child_processes.import_paths import ECHOMQ_FOLDER, STANDARD_LIBRARY, library_folders, path_for_child
+from echomq.worker.child_processes.release import Release
 
 if TYPE_CHECKING:
     from echomq.worker.child_processes.template import ForkedProcess, Template
@@ -147,6 +148,11 @@ def use_template(template: Template) -> None:
     _template = template
 
 
+def is_preloaded() -> bool:
+    """Return whether this process has or had a template."""
+    return _template is not None
+
+
 def end_template() -> None:
     """End the template and its children, if this process has started one."""
     if _template is not None:
@@ -162,6 +168,7 @@ def start(
     *,
     imports: tuple[str, ...] = (),
     last_folders: Sequence[Path] = (),
+    release: Release = Release(),  # noqa: B008  (a frozen value)
 ) -> tuple[ChildProcess, socket.socket]:
     """Start a child that runs `child_main`. Return the process and the parent's end of the link.
 
@@ -171,21 +178,26 @@ def start(
     if no process can be started.
 
     A fresh interpreter first imports the modules in `imports`, with the garbage collector paused. They must not import
-    any of the user's code.
+    any of the user's code. It takes Python and all these paths from `release`.
     """
     ours, theirs = system.socket_pair()
     try:
-        program = _BOOTSTRAP.format(standard_library=STANDARD_LIBRARY, libraries=library_folders(), imports=imports)
+        libraries = {name: release.locate(place) for name, place in library_folders().items()}
+        standard_library = release.locate(STANDARD_LIBRARY)
+        program = _BOOTSTRAP.format(standard_library=standard_library, libraries=libraries, imports=imports)
         numbers = (theirs.fileno(), os.getpid(), int(death_signal))
-        arguments = ["-c", program, ECHOMQ_FOLDER, *map(str, numbers), label]
-        cwd = folder if folder is not None and folder.is_dir() else None
+        python, echomq = release.locate(sys.executable), release.locate(ECHOMQ_FOLDER)
+        command = [python, "-c", program, echomq, *map(str, numbers), label]
+        cwd = folder and Path(release.locate(folder))
+        cwd = cwd if cwd is not None and cwd.is_dir() else None
         fds = (theirs.fileno(), *pass_fds)
         process: ChildProcess
         with _starting:
             if _template is not None and (forked := _template.fork(death_signal, fds)) is not None:
                 process, child_main = forked, partial(_run_in, cwd, dict(os.environ), child_main)
             else:
-                process, child_main = system.start_python(arguments, cwd, fds), partial(child_main, *pass_fds)
+                process = system.start_python(command, release.environment(), cwd, fds)
+                child_main = partial(child_main, *pass_fds)
     except BaseException:
         ours.close()
         raise
@@ -194,7 +206,7 @@ def start(
     try:
         # This send can't deadlock, because the child reads the message before it writes anything. If the child has
         # died, the caller finds out when it waits for the child.
-        ProcessLink(ours).send(path_for_child(last_folders), pickle.dumps(child_main))
+        ProcessLink(ours).send(path_for_child(last_folders, release), pickle.dumps(child_main))
     except BaseException:
         ours.close()
         process.kill()

@@ -18,6 +18,7 @@ from echomq.identity.errors import InvalidInputError
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 from echomq.worker.child_processes.process_link import current_folder, end_template
+from echomq.worker.child_processes.release import own_command
 from echomq.worker.lifecycle.own_process import end_process, flush_output, log
 
 _POLL_S: Final = 1.0
@@ -96,11 +97,12 @@ class Restart:
     """
 
     def __init__(self) -> None:
-        if os.environ.pop(_RESTARTED, None):
+        if path := os.environ.pop(_RESTARTED, None):
+            sys.path[:] = path.split(os.pathsep)  # a `.pth` file may name a link that has moved to another release
             _exit_on_signals()
             signal.pthread_sigmask(signal.SIG_UNBLOCK, system.STOP_SIGNALS)
-        self._command = [sys.executable, *sys.orig_argv[1:]]
-        self._environment = {**os.environ, _RESTARTED: "1"}
+        self._command = own_command()
+        self._environment = {**os.environ, _RESTARTED: os.pathsep.join(map(str, sys.path))}
         self._folder = current_folder()
 
     def __call__(self) -> NoReturn:
