@@ -44,6 +44,20 @@ def use_utf8() -> None:
     """
 
 
+def is_containers_command() -> bool:
+    """Return whether this process belongs to the main command of a container that has no terminal.
+
+    runc makes that command process 1 and the leader of a session, which tini (`--init`) and shells pass on to their
+    children. `docker exec`, logins and a host's services get sessions of their own.
+    """
+    if sys.platform == "linux" and os.getsid(0) == 1:
+        try:
+            os.close(os.open("/dev/tty", os.O_RDONLY))  # `nohup` redirects the standard streams, but keeps the terminal
+        except OSError:
+            return True
+    return False
+
+
 def is_broken_pipe(error: Exception) -> bool:
     """Return whether printing has failed because the reader of a pipe has closed it."""
     return isinstance(error, BrokenPipeError)

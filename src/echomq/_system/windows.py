@@ -45,6 +45,11 @@ def use_utf8() -> None:
             stream.reconfigure(encoding="utf-8", errors=stream.errors)
 
 
+def is_containers_command() -> bool:
+    """Return False. Only the embedded server asks, which doesn't run on Windows."""
+    return False
+
+
 def is_broken_pipe(error: Exception) -> bool:
     """On Windows, the C library reports a broken pipe as an invalid argument (`EINVAL`)."""
     return isinstance(error, OSError) and error.errno in (errno.EPIPE, errno.EINVAL) and error.filename is None
