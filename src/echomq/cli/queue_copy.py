@@ -24,6 +24,7 @@ from echomq.protocol.cluster_nodes import primaries
 from echomq.protocol.composition import one, together
 from echomq.protocol.errors import DisconnectedError
 from echomq.protocol.keys import QUEUE_PREFIX, keys
+from echomq.protocol.replies import text_of
 from echomq.protocol.scanning import by_queue, escaped, scan_page
 from echomq.protocol.verbs import copying
 from echomq.protocol.verbs.audit import Breach, audit
@@ -98,6 +99,22 @@ class QueueCopy:
             raise NotNowError(
                 f"the destination has an incomplete copy of {_name_list(self._existing)}: {RESTART_ADVICE}"
             )
+        if self._existing:
+            for queue, batch in self._batches(self._destination, "checking the incomplete copy"):
+                self._refuse_additions(queue, batch)
+
+    def _refuse_additions(self, queue: str, batch: Sequence[bytes]) -> None:
+        """Raise if the destination's keys include a job or schedule that was not copied, and that the source lacks."""
+        names = self._destination.run(copying.unrecorded(queue, batch))
+        at_source = self._source.run(together(one(copying.exists(queue, name)) for name in names))
+        if added := [text_of(name) for name, is_at_source in zip(names, at_source, strict=True) if not is_at_source]:
+            kind, _, name = added[0].partition(":")
+            raise NotNowError(
+                f"--restart would delete the {'job' if kind == 'job' else 'schedule'} {cut(name)} of queue {queue}, "
+                "which only the destination has. Stop any sender that uses the destination, and send again to the "
+                "source what you need. Then delete the queue at the destination with `echomq pause` and "
+                "`echomq obliterate`, passing the destination as --url, and copy again"
+            )
 
     def run(self) -> dict[str, tuple[Breach, ...]]:
         """Copy the queues and return each queue's audit findings. Raise `NotNowError` if the two servers differ."""
@@ -106,9 +123,12 @@ class QueueCopy:
         _for_each(destination, copying.mark_incomplete, self.queues)
         if self._existing:
             for queue, batch in self._batches(destination, "deleting the incomplete copy"):
+                self._refuse_additions(queue, batch)  # a sender may still be at work
                 destination.run(copying.delete(queue, batch))
-        for queue, chunk in self._chunks(source, "copying"):
-            destination.run(copying.write(queue, chunk))
+        for queue, batch in self._batches(source, "copying"):
+            destination.run(together(map(one, copying.record(queue, batch))))
+            for chunk in _chunks(source, queue, batch):
+                destination.run(copying.write(queue, chunk))
         destination.run(queue_index.candidates(scan_all=True))  # adds the new queues to the index
         findings: dict[str, tuple[Breach, ...]] = {}
         for queue in self.queues:
@@ -144,12 +164,13 @@ class QueueCopy:
         _for_each(self._destination, copying.mark_complete, self.queues)
 
     def _compare(self, read_from: Connector, other: Connector, step: str) -> None:
-        for queue, chunk in self._chunks(read_from, step):
-            if key := other.run(copying.compare(queue, chunk)):
-                raise NotNowError(
-                    f"the source or the destination changed during the copy ({cut(key)} differs): "
-                    "stop all senders and workers, and check that neither server evicts keys"
-                )
+        for queue, batch in self._batches(read_from, step):
+            for chunk in _chunks(read_from, queue, batch):
+                if key := other.run(copying.compare(queue, chunk)):
+                    raise NotNowError(
+                        f"the source or the destination changed during the copy ({cut(key)} differs): "
+                        "stop all senders and workers, and check that neither server evicts keys"
+                    )
 
     def _job_counts(self) -> dict[str, object]:
         """Read the source's job counts.
@@ -179,20 +200,20 @@ class QueueCopy:
         self._progress(step, done, self.keys)
         for found in _scan(server, self._prefix):
             for queue in found.keys() & self.queues:
-                marker = keys(queue).copying.encode()
-                names = [name for name in found[queue] if name != marker]
+                markers = keys(queue).copying.encode(), keys(queue).copied.encode()
+                names = [name for name in found[queue] if name not in markers]
                 for start in range(0, len(names), _KEYS_PER_CALL):
                     yield queue, (batch := names[start : start + _KEYS_PER_CALL])
                     done += len(batch)
                     self._progress(step, done, self.keys)
 
-    def _chunks(self, server: Connector, step: str) -> Iterator[tuple[str, copying.Chunk]]:
-        for queue, batch in self._batches(server, step):
-            finished, cursor = 0, b"0"
-            while finished < len(batch):
-                chunk = server.run(copying.read(queue, batch[finished:], cursor))
-                finished, cursor = finished + chunk.finished, chunk.cursor
-                yield queue, chunk
+
+def _chunks(server: Connector, queue: str, batch: Sequence[bytes]) -> Iterator[copying.Chunk]:
+    finished, cursor = 0, b"0"
+    while finished < len(batch):
+        chunk = server.run(copying.read(queue, batch[finished:], cursor))
+        finished, cursor = finished + chunk.finished, chunk.cursor
+        yield chunk
 
 
 def _scan(server: Connector, prefix: str) -> Iterator[dict[str, list[bytes]]]:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from echomq import EchoMQ, chain, workers
+from echomq import EchoMQ, chain, jobs, mint, workers
 from echomq.cli.commands.copy import _Progress
 from echomq.protocol.keys import keys
+from echomq.protocol.verbs import admin
 from support import embedded
 from support.apps import burst
 from support.servers import wait_until
@@ -99,9 +100,6 @@ def test_an_existing_queue_is_never_overwritten(run_cli, shop, server):
 @pytest.mark.table
 @pytest.mark.parametrize("change", ["send", "edit", "delete", "interrupt"])
 def test_a_copy_that_fails_can_be_restarted(run_cli, shop, server, other, at_step, change):
-    def interrupt():
-        raise KeyboardInterrupt
-
     job = shop.put()
     shop.raw.execute("RPUSH", logs := shop.keys.subkey(job, "logs"), "line")
     at_step["auditing"] = {
@@ -117,6 +115,52 @@ def test_a_copy_that_fails_can_be_restarted(run_cli, shop, server, other, at_ste
     assert all(text in refusal for text in ("only an incomplete copy", f"DEL '{shop.keys.copying}'"))
     assert run_cli("copy", "--to", other.url, "--restart").code == 0
     assert contents(other) == contents(server)
+
+
+def interrupt():
+    raise KeyboardInterrupt
+
+
+@pytest.mark.parametrize("when", ["before", "deleting the incomplete copy"])
+@pytest.mark.parametrize("what", ["job", "schedule"])
+def test_restart_deletes_nothing_that_was_sent_to_the_destination(run_cli, shop, server, other, at_step, when, what):
+    def send():
+        if what == "job":
+            return mq.run(jobs.enqueue(shop.queue, early_id, b""))
+        return mq.remote("echo", queue=shop.queue).every(hours=1, name="hourly:1").register()
+
+    early_id, at_step["auditing"] = mint(), interrupt
+    shop.put()
+    assert run_cli("copy", "--to", other.url).code == 130
+    with EchoMQ(other.url) as mq:
+        at_step[when] = send
+        at_step.pop("before", lambda: None)()
+        result, name = run_cli("copy", "--to", other.url, "--restart"), early_id if what == "job" else "hourly:1"
+    assert (result.code, f"would delete the {what} {name} of queue {shop.queue}" in result.err) == (1, True)
+    assert any(key.endswith(name.encode()) for key in contents(other))
+    assert "`echomq pause` and `echomq obliterate`" in result.err
+    assert ("the copy is incomplete" in result.err) == (when != "before"), "an earlier send stops it before it begins"
+    for words in (["pause"], ["obliterate", "--yes"]):
+        assert run_cli(*words, shop.queue, "--url", other.url).code == 0
+    assert (run_cli("copy", "--to", other.url).code, contents(other)) == (0, contents(server))
+
+
+@pytest.mark.parametrize(("has_record", "has_worked", "code"), [(True, True, 0), (False, False, 0), (False, True, 1)])
+def test_restart_deletes_a_job_that_it_has_copied_or_can_copy(
+    run_cli, shop, other, at_step, has_record, has_worked, code
+):
+    job, at_step["auditing"] = shop.put(), interrupt
+    shop.put()
+    run_cli("copy", "--to", other.url)
+    with other.client() as raw:
+        assert raw.execute("TTL", shop.keys.copied) > 86_400
+        if not has_record:  # as after a copy by 0.13
+            raw.execute("DEL", shop.keys.copied)
+    if has_worked:
+        shop.run(admin.remove_job(shop.queue, job))
+    before = contents(other)
+    assert run_cli("copy", "--to", other.url, "--restart").code == code
+    assert not code or contents(other) == before
 
 
 def test_key_that_only_the_source_has_fails_the_copy_although_job_counts_are_equal(run_cli, shop, other, at_step):

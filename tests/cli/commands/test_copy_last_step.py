@@ -51,14 +51,14 @@ def test_failed_last_step_advises_deleting_the_markers_instead_of_restart(run_cl
     def fail():
         if fault == "interrupt":
             raise KeyboardInterrupt
-        raw.execute("ACL", "SETUSER", "default", "-del")
+        raw.execute("ACL", "SETUSER", "default", "-unlink")
 
     job = shop.put()
     faults.append(fail)
     with destination.server.client() as raw:
         result = run_cli("copy", "--to", destination.url)
         assert (result.code, "--restart" in result.err) == (130 if fault == "interrupt" else 1, False)
-        raw.execute("ACL", "SETUSER", "default", "+del")
+        raw.execute("ACL", "SETUSER", "default", "+unlink")
         assert raw.execute(*shlex.split(re.search(r"DEL\s+[^,]+", result.err)[0])) == 1
         assert raw.execute("EXISTS", shop.keys.job(job))
     assert run_cli("audit", shop.queue, "--url", destination.url).code == 0
