@@ -115,6 +115,7 @@ def test_job_rows_are_created_only_in_new_job_lua_and_add_plain_job_lua() -> Non
 def test_jobs_are_made_pending_only_in_make_pending_lua_and_add_plain_job_lua() -> None:
     """Any other ZADD names a set of another kind, or only changes a score."""
     named = r"base \.\. ('(active|schedule|dead|plans|resting|flow:parents|metrics:blocked|withdrawn)'|kind|COPIES),"
+    named += r"|base \.\. 'lanes:starts',"
     named += r"|(registry|seen|failing|died|index|completed|entries|lists|order_of\(list\)),|[^,]+, 'XX'"
     first_keys = {name.removesuffix(".lua") for name in files_with(r"'ZADD', KEYS\[1\], (?!'XX')")}
     assert files_with(rf"'ZADD',\s*(?!\s|KEYS\[1\],|{named})") == {"lib/make_pending.lua", "lib/add_plain_job.lua"}

@@ -384,6 +384,7 @@ class RandomClient:
         self.run(admin.set_rate(queue, self.random.choice([None, None, 2, 9]), period_ms=HOUR))
 
     def limiter(self, queue: str) -> None:
+        self.runner.execute("HDEL", keys(queue).meta, "window")
         self.runner.execute("DEL", keys(queue).limiter)
 
     def lane_setting(self, queue: str) -> None:

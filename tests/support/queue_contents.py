@@ -96,6 +96,7 @@ def _expires(name: str, model: AdminModel) -> bool | None:
 def differences(model: AdminModel, found: dict[str, tuple[Any, int]]) -> list[str]:
     """List the differences between the server's keys and the model. Copy the rate window's end into the model."""
     ours = expected(model)
+    found.get("meta", [{}])[0].pop("window", None)  # the copy of `limiter`
     out = [
         f"{name}: the model has {ours.get(name)!r}, the server {found.get(name, (None, 0))[0]!r}"
         for name in sorted(set(ours) | set(found))

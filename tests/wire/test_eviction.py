@@ -9,7 +9,7 @@ import sqlalchemy as sa
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
-from echomq import EchoMQ, InvalidInputError, Worker, connect, flow
+from echomq import EchoMQ, InvalidInputError, Worker, connect, flow, jobs
 from echomq.errors import ConnectError
 from echomq.integrations import outbox_destination
 from echomq.outbox import Outbox
@@ -119,7 +119,7 @@ def test_other_values_of_the_option_are_refused(value):
 
 @pytest.mark.parametrize(
     ("limit", "policy", "lost"),
-    [("50mb", "volatile-lru", "results and deduplication keys"), ("0", "allkeys-lru", "jobs")],
+    [("50mb", "volatile-lru", "results, deduplication keys, own ids and streams"), ("0", "allkeys-lru", "jobs")],
 )
 def test_server_that_cannot_evict_a_waiting_job_gets_only_a_warning(start_server, caplog, limit, policy, lost):
     connect(start_server(aof=True, options=["--maxmemory", limit, "--maxmemory-policy", policy]).url).close()
@@ -131,6 +131,20 @@ def test_dashboard_says_what_the_policy_can_evict(start_server, policy, title):
     server = start_server(aof=True, options=["--appendfsync", "everysec", "--maxmemory-policy", policy])
     with EchoMQ(server.url) as mq:
         assert re.findall(r"(\w+) can be lost", show(mq, "server").text) == [title]
+
+
+@pytest.mark.parametrize("policy", ["volatile-lru", "volatile-ttl"])
+def test_rates_of_a_queue_and_a_lane_hold_on_a_full_server_that_evicts_expiring_keys(start_server, policy):
+    server = start_server(options=["--maxmemory-policy", policy])
+    with EchoMQ(server.url) as mq, server.client() as client:
+        mq.queue("rated").set(rate="3/1h")
+        in_queue = mq.job(name="in_queue", queue="rated")(lambda: None)
+        in_lane = mq.job(name="in_lane", queue="laned", lane="api", lane_rate="3/1h")(lambda: None)
+        mq.enqueue_many([in_queue.s(), in_lane.s()] * 6)
+        client.execute("CONFIG", "SET", "maxmemory", 1)
+        for queue in ("rated", "laned"):
+            assert [len(mq.run(jobs.claim_many(queue, 1)).jobs) for _ in range(5)] == [1, 1, 1, 0, 0]
+        assert not client.execute("EXISTS", "emq:{rated}:limiter")
 
 
 def test_worker_and_its_jobs_may_use_the_server_while_it_runs(evicting, caplog):

@@ -39,6 +39,7 @@ class OnTestClock:
         self._mq.clock.advance(minutes=minutes)
         limiter = keys(self._mq.default_queue).limiter
         with self._server.client() as client:
+            client.execute("HDEL", keys(self._mq.default_queue).meta, "window")
             client.execute("PEXPIRE", limiter, client.execute("PTTL", limiter) - minutes * MINUTE_MS)
 
     def work(self, concurrency: int) -> None:

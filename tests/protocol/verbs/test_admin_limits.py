@@ -6,9 +6,11 @@ from typing import Any
 
 import pytest
 
+from echomq.protocol import claim_time
 from echomq.protocol.errors import InvalidInputError, RateError
 from echomq.protocol.replies import Idle
 from echomq.protocol.verbs import admin, jobs, lanes
+from echomq.protocol.views import queue_view
 from support.call_runner import Scene
 from support.servers import wait_until
 
@@ -183,6 +185,42 @@ def test_shortening_the_rate_window_wakes_waiting_consumers(scene: Scene, n: int
     scene.drop_tokens()
     scene.run(admin.set_rate(scene.queue, n, period_ms=period_ms))
     assert scene.tokens() == 0
+
+
+def test_rate_window_outlasts_the_eviction_of_its_counter(scene: Scene) -> None:
+    def evicted(call):
+        scene.execute("DEL", scene.keys.limiter)
+        return scene.run(call)
+
+    fill(scene, 5)
+    scene.run(admin.set_rate(scene.queue, 3, period_ms=HOUR))
+    first = scene.run(jobs.claim_many(scene.queue, 2))
+    second = evicted(jobs.claim_many(scene.queue, 9))
+    assert (len(second.jobs), second.next_at_ms) == (1, first.now_ms + HOUR + 1)
+    assert evicted(queue_view.queue(scene.queue)).rate_spent == 3
+    assert HOUR // 2 < evicted(admin.rate_ttl(scene.queue)) <= HOUR
+    evicted(claim_time.for_refunded_release(jobs.release(scene.queue, first.jobs[0].id, 1), first.now_ms))
+    evicted(admin.set_rate(scene.queue, 3, period_ms=HOUR // 2))
+    last = evicted(jobs.claim_many(scene.queue, 9))
+    assert (len(last.jobs), last.next_at_ms <= last.now_ms + HOUR // 2 + 1) == (1, True)
+    scene.run(admin.set_rate(scene.queue, None))
+    assert scene.execute("EXISTS", scene.keys.meta) == 0
+
+
+@pytest.mark.parametrize("ends_in_ms", [-1, 2 * HOUR], ids=["over", "from a longer period"])
+def test_outdated_copy_of_the_rate_window_is_ignored(scene: Scene, ends_in_ms: int) -> None:
+    fill(scene, 3)
+    scene.run(admin.set_rate(scene.queue, 2, period_ms=HOUR))
+    scene.execute("HSET", scene.keys.meta, "window", f"2 {scene.now_ms() + ends_in_ms}")
+    assert take(scene) == (2, Idle.RATE)
+
+
+def test_refund_of_the_only_start_closes_the_rate_window(scene: Scene) -> None:
+    fill(scene, 1)
+    scene.run(admin.set_rate(scene.queue, 1, period_ms=HOUR))
+    claims = scene.run(jobs.claim_many(scene.queue, 1))
+    scene.run(claim_time.for_refunded_release(jobs.release(scene.queue, claims.jobs[0].id, 1), claims.now_ms))
+    assert (scene.execute("EXISTS", scene.keys.limiter), take(scene)[0]) == (0, 1)
 
 
 def test_rate_counter_without_a_ttl_does_not_block_the_queue(scene: Scene) -> None:

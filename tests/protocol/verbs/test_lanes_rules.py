@@ -57,9 +57,24 @@ def test_drained_lane_keeps_its_rate_history_which_delays_its_next_job(scene: Sc
     send(scene, ONE_AN_HOUR, "a", "a")
     scene.run(jobs.complete(scene.queue, scene.run(jobs.claim_many(scene.queue, 2)).jobs[0].id, 1))
     scene.finish(lanes.drain(scene.queue, A))
-    assert of_lanes(scene) == {f"g:{A}:starts"}
+    assert of_lanes(scene) == {f"g:{A}:starts", "lanes:starts"}
     send(scene, ONE_AN_HOUR, "a")
     assert claim(scene) == []
+
+
+def test_retention_deletes_the_starts_of_lanes_once_their_period_is_over(scene: Scene) -> None:
+    send(scene, f"0 5 {HOUR}", "a", "b", "c", "d")
+    scene.execute("RPUSH", scene.keys.lane_starts(B), 1)
+    scene.execute("PEXPIRE", scene.keys.lane_starts(B), HOUR)  # as 0.13 does
+    scene.run(jobs.complete_many(scene.queue, [(job.id, 1) for job in scene.run(jobs.claim_many(scene.queue, 4)).jobs]))
+    assert scene.execute("PTTL", scene.keys.lane_starts(B)) == -1
+    needs = scene.run(check_queues([scene.keys.pending], "w", heartbeat=False, retention=True))
+    assert needs == [(0, QueueNeed.RETENTION)]
+    open_lane, extended = lanes.lane_id("c"), lanes.lane_id("d")
+    scene.execute("ZADD", scene.keys.lanes_starts, PAST, A, PAST, B, PAST, extended)
+    scene.execute("PEXPIRE", scene.keys.lane_starts(extended), HOUR)
+    assert [scene.run(admin.retention_step(scene.queue, after="", budget=2)).trimmed for _ in range(3)] == [2, 1, 0]
+    assert of_lanes(scene) == {f"g:{open_lane}:starts", f"g:{extended}:starts", "lanes:starts"}
 
 
 def test_deduplicated_send_updates_the_limit_only_of_a_lane_with_jobs(scene: Scene) -> None:
@@ -145,7 +160,7 @@ def test_obliterate_deletes_all_keys_of_rate_limited_and_paused_lanes(scene: Sce
     claim(scene)
     scene.run(lanes.pause_for(scene.queue, B, HOUR))
     scene.run(admin.pause_queue(scene.queue))
-    scene.finish(admin.obliterate(scene.queue, force=True))
+    scene.finish(admin.obliterate(scene.queue, force=True, unreachable=False))
     assert scene.execute("KEYS", scene.keys.base + "*") == []
 
 

@@ -20,7 +20,7 @@ class AdminModel(FlowModel):
     rate: tuple[int, int] | None = None
     spent: int = 0
     window: Span | None = None
-    """When the open rate window ends. None with `spent` above 0 means that another client left it without a TTL."""
+    """When the open rate window ends."""
     dead_max: int | None = None
     dead_age_ms: int | None = None
     dead_forever: int | None = None
@@ -47,8 +47,6 @@ class AdminModel(FlowModel):
         if self.rate is None or self.paused:
             return want, why
         left = self.rate[0] - self.spent
-        if left < 1 and self.spent and self.window is None:
-            left, self.spent = self.rate[0], 0
         return (max(left, 0), Idle.RATE) if left < want else (want, why)
 
     def spend(self, n: int) -> None:

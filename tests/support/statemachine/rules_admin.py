@@ -56,18 +56,16 @@ class AdminRules(ModelMachine):
     def look_at_rate(self, n: int) -> None:
         self.step(admin.rate_ttl(self.queue, n=n), lambda: self.model.rate_ttl(n), lambda ttl, span: ttl in span)
 
-    @rule(how=st.sampled_from(["over", "over", "no end", "half an hour"]))
+    @rule(how=st.sampled_from(["over", "over", "half an hour"]))
     def rate_window(self, how: str) -> None:
-        """Expire the rate window, remove its TTL as another client might, or shorten it."""
+        """Expire the rate window or shorten it."""
         model, key = self.model, self.keys.limiter
         if not model.spent:
             return
+        self.runner.execute("HDEL", self.keys.meta, "window")
         if how == "over":
             model.spent, model.window = 0, None
             self.by_hand("window ends", "DEL", key)
-        elif how == "no end":
-            model.window = None
-            self.by_hand("window has no end", "PERSIST", key)
         else:
             ends = self.runner.now_ms() + HOUR // 2
             model.window = Span.at(ends)

@@ -72,9 +72,7 @@ def room(seen: QueueView) -> dict[HoldReason, int]:
     if limits.ceiling:
         found[HoldReason.CEILING] = max(limits.ceiling - seen.active, 0)
     if limits.rate:
-        # Ignore the starts counted so far if the rate limiter's key has no expiry. Only another client can have left it
-        # like that, and the next claim discards it.
-        found[HoldReason.RATE] = max(limits.rate - (seen.rate_spent if seen.rate_whole_in_ms else 0), 0)
+        found[HoldReason.RATE] = max(limits.rate - seen.rate_spent, 0)
     return found
 
 

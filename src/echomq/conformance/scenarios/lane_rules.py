@@ -54,7 +54,7 @@ def _lane_rate(scene: ScenarioQueue) -> None:
     opens_ms, starts = claims.now_ms + _HOUR_MS + 1, scene.keys.lane_starts(group)
     scene.expect("the number claimed and the next claim time", (len(claims.jobs), claims.next_at_ms), (2, opens_ms))
     scene.expect("the lane's recorded start times", scene.items(starts), [str(claims.now_ms)] * 2)
-    scene.expect_between("the PTTL of the start times", scene.raw("PTTL", starts), _HOUR_MS // 2, _HOUR_MS + 1)
+    scene.expect("when the start times can be deleted", scene.zset(scene.keys.lanes_starts), {group: opens_ms})
     scene.expect(
         "the resting set and the lane ring", (scene.zset(scene.keys.resting), scene.ring()), ({group: opens_ms}, [])
     )

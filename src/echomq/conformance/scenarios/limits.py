@@ -75,8 +75,9 @@ def _rate_limit(scene: ScenarioQueue) -> None:
     scene.expect_between("the next claim time", claims.next_at_ms, before + _PERIOD_MS, scene.now_ms() + _PERIOD_MS + 1)
     scene.expect("the reply to a claim", scene.run(jobs.claim(scene.queue)), None)
     scene.expect("the reply to a lane claim", scene.run(lanes.claim(scene.queue)), None)
-    scene.raw("PEXPIRE", scene.keys.limiter, 1)
-    scene.until("the rate window to end", lambda: not scene.raw("EXISTS", scene.keys.limiter))
+    scene.raw("DEL", scene.keys.limiter)
+    scene.expect("the reply to a claim once the limiter is evicted", scene.run(jobs.claim(scene.queue)), None)
+    scene.raw("HDEL", scene.keys.meta, "window")
     scene.expect("the number claimed in the next window", len(scene.run(jobs.claim_many(scene.queue, 9)).jobs), 3)
 
 

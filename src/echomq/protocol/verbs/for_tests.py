@@ -37,21 +37,19 @@ def _moved_times(reply: Reply) -> MovedTimes:
 
 
 def keys_with_windows(queue: str) -> Plan[set[bytes]]:
-    """Return the full names of a queue's deduplication keys and of its lanes' rate limit keys."""
-    k, names = keys(queue), set[bytes]()
-    for pattern in (k.dedup("*"), k.lane_starts("*")):
-        cursor = None
-        while cursor != b"0":
-            cursor, found = yield scan(k, pattern, cursor)
-            names.update(found)
+    """Return the full names of a queue's deduplication keys."""
+    k, names, cursor = keys(queue), set[bytes](), None
+    while cursor != b"0":
+        cursor, found = yield scan(k, k.dedup("*"), cursor)
+        names.update(found)
     return names
 
 
 def make_due(queue: str, span_ms: int, held_keys: Iterable[bytes] = ()) -> Call[MovedTimes]:
     """Atomically move a queue's due times `span_ms` earlier.
 
-    This moves scheduled jobs, schedules, the times at which resting lanes reopen, and the deduplication and rate limit
-    windows in `held_keys` (from `keys_with_windows`).
+    This moves scheduled jobs, schedules, the times at which resting lanes reopen, the lanes' rate limit windows, and
+    the deduplication windows in `held_keys` (from `keys_with_windows`).
     """
     k = keys(queue)
     args: tuple[Arg, ...] = (integer("span_ms", span_ms, least=1, most=MAX_SHIFT_MS), *held_keys)

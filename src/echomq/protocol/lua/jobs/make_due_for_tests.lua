@@ -1,9 +1,8 @@
 #!lua flags=allow-oom
--- make due for tests: atomically move all scheduled jobs, schedules and lane rests earlier by a time span (protocol
--- §9).
+-- make due for tests: atomically move all scheduled jobs, schedules, and lanes' rests and starts earlier by a time span
+-- (protocol §9).
 -- KEYS[1] -> schedule   KEYS[2] -> repeat   KEYS[3] -> cron
--- ARGV[1] -> span ms   ARGV[2...] -> full key names: deduplication keys, whose throttle windows also end earlier, and
---   lanes' `starts` lists, whose times also move
+-- ARGV[1] -> span ms   ARGV[2...] -> the full names of deduplication keys, whose throttle windows also end earlier
 -- returns how many moved in each set of jobs or schedules
 -- invariant: order is kept, and paused or ended schedules stay paused or ended. In a schedule's record only `ended_ms`
 --   changes. In job rows, the only fields that change are `due`, `latest`, a waiting parent's `at`, and the `due_ms` of
@@ -58,14 +57,15 @@ for _, group in ipairs(redis.call('ZRANGE', base .. 'resting', 0, -1)) do
   end
 end
 
-local function move_starts(key)
+for _, group in ipairs(best_effort('ZRANGE', base .. 'lanes:starts', 0, -1) or {}) do
+  local key = base .. 'g:' .. group .. ':starts'
   local starts = best_effort('LRANGE', key, 0, -1) or {}
   for _, start in ipairs(starts) do redis.call('RPUSH', key, string.format('%.0f', (tonumber(start) or 0) - span)) end
-  return starts[1] and redis.call('LTRIM', key, #starts, -1)
+  if starts[1] then redis.call('LTRIM', key, #starts, -1) end
 end
 
 for i = 2, #ARGV do
-  if move_starts(ARGV[i]) or string.find(best_effort('GET', ARGV[i]) or '', ':%d+$') then
+  if string.find(best_effort('GET', ARGV[i]) or '', ':%d+$') then
     redis.call('PEXPIRE', ARGV[i], string.format('%.0f', redis.call('PTTL', ARGV[i]) - span))
   end
 end

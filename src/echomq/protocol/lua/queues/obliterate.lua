@@ -9,6 +9,7 @@
 -- @include collect_garbage
 -- @include obliterate_steps
 -- @include obliterate_guard
+-- @include drop_lane_starts
 collect_garbage(12)
 local refused = obliterate_guard(ARGV[1])
 if refused then return refused end
@@ -65,6 +66,7 @@ end
 erase_lanes('LINDEX', 'ring', -1)
 for _, name in ipairs(LANE_HASHES) do erase_lanes('HRANDFIELD', name) end
 erase_lanes('SRANDMEMBER', 'paused')
+if left > 0 then left = left - drop_lane_starts('+inf', left) end
 for _, kind in ipairs(REGISTRIES) do
   while left > 0 do
     local names = redis.call('ZRANGE', base .. kind, 0, math.min(left, 1000) - 1)

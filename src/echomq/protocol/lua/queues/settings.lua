@@ -8,12 +8,13 @@
 -- @include rate_ceiling_pause
 -- @include parse_number
 local before = claimable()
+local is_readable, spent, ends = pcall(read_window)
 for i = 1, #ARGV, 2 do
   if ARGV[i + 1] == '' then redis.call('HDEL', KEYS[1], ARGV[i]) else redis.call('HSET', KEYS[1], ARGV[i], ARGV[i + 1]) end
 end
-local after = claimable()
-local ends = parse_number(redis.call('HGET', KEYS[1], 'period_ms') or nil)
-local cut = ends and redis.call('PTTL', base .. 'limiter') > ends
-if cut then redis.call('PEXPIRE', base .. 'limiter', ends) end
-wake(math.max(after - before, cut and 1 or 0))
+local new_period = parse_number(redis.call('HGET', KEYS[1], 'period_ms') or nil)
+local cut = new_period and is_readable and ends and ends > now + new_period
+if cut then write_window(spent, now + new_period) end
+if not new_period then redis.call('HDEL', KEYS[1], 'window') end
+wake(math.max(claimable() - before, cut and 1 or 0))
 return 1

@@ -8,7 +8,8 @@
 -- Returns nil if there is no rate.
 local function rate_in_force(group, operators, sent)
   local most, period = string.match(operators or sent or '', '([1-9]%d*) ([1-9]%d*)$')
-  return most and { most = tonumber(most), period = tonumber(period), starts = base .. 'g:' .. group .. ':starts' }
+  local starts = most and base .. 'g:' .. group .. ':starts'
+  return most and { most = tonumber(most), period = tonumber(period), group = group, starts = starts }
 end
 
 -- Return when the rate limit allows the next claim, or false if it allows one now. The extra 1 ms makes up for times

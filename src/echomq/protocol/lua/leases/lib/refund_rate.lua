@@ -4,14 +4,14 @@
 -- @include lane_counts
 -- @include wake
 -- @include expiry
+-- @include rate_window
 
 local function refund_queue_rate(claimed)
-  local limiter = base .. 'limiter'
-  local spent = tonumber(redis.call('GET', limiter) or nil)
-  if not spent then return end
   local most, period = unpack(redis.call('HMGET', base .. 'meta', 'max', 'period_ms'))
-  if not (most and period) or redis.call('PEXPIRETIME', limiter) - tonumber(period) > tonumber(claimed) then return end
-  redis.call(spent > 1 and 'DECR' or 'DEL', limiter)
+  if not (most and period) then return end
+  local spent, ends = read_window()
+  if not ends or ends - tonumber(period) > tonumber(claimed) then return end
+  write_window(spent - 1, ends)
   if spent >= tonumber(most) then wake(1) end
 end
 

@@ -2,9 +2,9 @@
 -- (protocol §7). spend_rate counts a claim's jobs against the rate limit, and returns whether any were exempt because
 -- they had expired. A rate window starts when its first job is claimed.
 -- These are the limits of a whole queue. For a lane's, see spend_lane_rate.lua and lane_counts.lua.
--- @include now
+-- @include rate_window
 -- @include ceiling
-local most, period
+local most, period, window_spent, window_ends
 
 local function allowed_claims(want)
   local meta = redis.call('HMGET', base .. 'meta', 'paused', 'max', 'period_ms', 'concurrency')
@@ -16,12 +16,8 @@ local function allowed_claims(want)
   most, period = tonumber(max or nil), tonumber(period_ms or nil)
   if not most or most < 1 or not period or period < 1 or period > 2 ^ 46 or period % 1 ~= 0 then most = nil end
   if most then
-    local left = most - (tonumber(redis.call('GET', base .. 'limiter') or nil) or 0)
-    if left < 1 and redis.call('PTTL', base .. 'limiter') == -1 then
-      -- Another client left the limiter key without an expiry, which would block the queue forever.
-      redis.call('DEL', base .. 'limiter')
-      left = most
-    end
+    window_spent, window_ends = read_window()
+    local left = most - window_spent
     if left < want then want, why = math.max(left, 0), 'rate' end
   end
   return want, why
@@ -32,10 +28,8 @@ local function spend_rate(claimed, has_expired)
   local n = 0
   for i = 1, claimed do n = n + (has_expired(i) and 0 or 1) end
   if n == 0 then return claimed > 0 end
-  local spent = best_effort('INCRBY', base .. 'limiter', n)
-  if not spent then redis.call('SET', base .. 'limiter', n) end
-  -- Set the expiry relative to `now`, so that refund_rate.lua can compute when the window began.
-  if not spent or spent == n then redis.call('PEXPIREAT', base .. 'limiter', string.format('%.0f', now + period)) end
+  window_spent, window_ends = window_spent + n, window_ends or now + period
+  write_window(window_spent, window_ends)
   return n < claimed
 end
 
@@ -48,9 +42,6 @@ local function claimable()
   return counted and waiting or room
 end
 
--- Return when the rate window ends, on the server's clock. Adds 1 ms because a key still exists in the millisecond of
--- its expiry. `now` + PTTL would be wrong, because on Redis 7.0 the clock keeps running during a script.
-local function window_end()
-  local expires = redis.call('PEXPIRETIME', base .. 'limiter')
-  return expires < 0 and now or math.max(expires, now) + 1
-end
+-- Return when the rate window ends, on the server's clock. Call after allowed_claims. A window includes the
+-- millisecond of its end.
+local function window_end() return window_ends and window_ends + 1 or now end
