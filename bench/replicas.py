@@ -110,10 +110,11 @@ class Row:
     count: int
     goal: float
     other_query: str = ""
+    query: str = ""
 
     def __str__(self) -> str:
         against = f", against {self.other_query}" if self.other_query else ""
-        return f"{self.setup}, {self.work}, {self.measure.__name__}{against}"
+        return f"{self.setup}{self.query}, {self.work}, {self.measure.__name__}{against}"
 
 
 SETUPS: dict[str, Callable[[], Deployment]] = {
@@ -131,6 +132,7 @@ ROWS = (
     Row("one replica", "send", elapsed_us, 5_000, 1, "?replicas=1"),
     Row("one replica", "send", processor_us, 5_000, 1, "?replicas=1"),
     Row("one replica", "send", elapsed_us, 5_000, float("inf")),
+    Row("one replica", "send", instructions, 4_000, 1.05, "?replicas=1", "?replicas=1"),
 )
 
 
@@ -140,7 +142,7 @@ def main() -> int:
     other_tree, rounds = Path(sys.argv[1], "src").resolve(), int(sys.argv[2]) if sys.argv[2:] else ROUNDS
     has_missed = False
     for row in (row for row in ROWS if "".join(sys.argv[3:]) in str(row)):
-        sides, pairs = [(ROOT / "src", ""), (other_tree, row.other_query)], []
+        sides, pairs = [(ROOT / "src", row.query), (other_tree, row.other_query)], []
         with SETUPS[row.setup]() as servers:
             for turn in range(1 if row.measure is instructions else rounds):
                 order = sides[::-1] if turn % 2 else sides

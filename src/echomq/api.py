@@ -73,9 +73,8 @@ class EchoMQ(App):
             or `(user, password)`.
         patience: How long calls keep retrying after the server has become unreachable. With 0, or if the server has
             never answered, they fail at once. `math.inf` means no limit. Default: 10 seconds.
-        replicas: How many replicas must have a send or a completion before it counts. If fewer confirm a send, it
-            raises `ReplicationError`. Count every attached replica, or a failover can still lose confirmed jobs. With
-            0, nothing waits. Default: the URL's `?replicas=`, or else all that keep up.
+        replicas: A send waits for every replica that keeps up, and for at least this many. If fewer confirm it, it
+            raises `ReplicationError`. With 0, nothing waits. Default: the URL's `?replicas=`, or else no minimum.
         wire: `4` uses only Lua scripts, `6` requires the native module, and `"auto"` uses the module if the server has
             it. Default: the URL's `?wire=`, or else `"auto"`.
         fence: The version string that the server's data must have. Change it only to share a server with another

@@ -21,7 +21,7 @@ from echomq.protocol import discovery
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import history, workers
 from echomq.protocol.views import queue_view
-from echomq.wire import Connector, replication
+from echomq.wire import Connector, in_sync
 from support.apps import burst
 from support.deployments.cluster import ClusterServers
 from support.frozen_clock import FrozenClock
@@ -345,7 +345,7 @@ def problems_in(found):
 
 @pytest.mark.parametrize("cause", ["the server's setting", "the app's replicas"])
 def test_refused_writes_are_reported_for_every_queue_and_blame_no_worker(start_server, monkeypatch, cause):
-    monkeypatch.setattr(replication, "_WAIT_S", 0.05)
+    monkeypatch.setattr(in_sync, "_WAIT_S", 0.05)
     server, by_server = start_server(), int(cause == "the server's setting")
     with server.client() as client, EchoMQ(server.url) as mq, EchoMQ(server.url, replicas=1 - by_server) as watched:
         mq.connection()
@@ -367,7 +367,7 @@ def test_refused_writes_are_reported_for_every_queue_and_blame_no_worker(start_s
 
 
 def test_full_server_that_lacks_its_replica_is_reported_with_both_problems(start_server, monkeypatch):
-    monkeypatch.setattr(replication, "_WAIT_S", 0.05)
+    monkeypatch.setattr(in_sync, "_WAIT_S", 0.05)
     server = start_server()
     with server.client() as client, EchoMQ(server.url) as mq, EchoMQ(server.url, replicas=1) as watched:
         mq.remote("work", queue="mail").enqueue()

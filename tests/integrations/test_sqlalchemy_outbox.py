@@ -20,7 +20,7 @@ from echomq import EchoMQ, InvalidInputError, Job, State, Worker, chain, group, 
 from echomq.errors import WireError
 from echomq.integrations.outbox_relay import BATCH_SIZE
 from echomq.outbox import Outbox, metadata
-from echomq.wire import in_sync, in_sync_pipeline, replication
+from echomq.wire import in_sync, replication
 from echomq.worker.lifecycle import periodic_tasks
 from support.apps import ahead, burst
 from support.deployments.cluster import ClusterServers
@@ -156,8 +156,8 @@ def test_jobs_are_sent_only_after_their_transaction_commits(shop: Shop, queue: s
 
 def test_row_stays_until_the_replica_has_its_job(sentinels, queue, tmp_path, monkeypatch):
     monkeypatch.setattr(in_sync, "_LEAVE_OUT_S", 600)
-    monkeypatch.setattr(in_sync_pipeline, "LEAST_PATIENCE_S", 0)
-    monkeypatch.setattr(replication, "_WAIT_S", 0.05)
+    monkeypatch.setattr(replication, "LEAST_PATIENCE_S", 0)
+    monkeypatch.setattr(in_sync, "_WAIT_S", 0.05)
     wait_for_offsets(sentinels.primary, 1)
     with EchoMQ(sentinels.url, default_queue=queue, patience=0) as mq, opened(mq, f"sqlite:///{tmp_path}/db") as shop:
         with frozen(*sentinels.replicas):

@@ -8,14 +8,21 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Self
 
+import hiredis
+
 from support.servers import Server, free_port
+
+type Rewrite = Callable[[list[bytes]], list[bytes]]
 
 
 class Proxy:
-    """Forwards each new connection to `server`. With `hides_cluster`, HELLO reports standalone mode."""
+    """Forwards each new connection to `server`. With `hides_cluster`, HELLO reports standalone mode.
 
-    def __init__(self, server: Server, *, hides_cluster: bool = False) -> None:
-        self.server = server
+    `rewrite` gets the words of each command, and returns those that the server gets.
+    """
+
+    def __init__(self, server: Server, *, hides_cluster: bool = False, rewrite: Rewrite | None = None) -> None:
+        self.server, self._rewrite = server, rewrite
         self._hides_cluster = hides_cluster
         self._listener = socket.create_server(("127.0.0.1", free_port()))  # clients may retry after it closes
         self.url = f"valkey://127.0.0.1:{self._listener.getsockname()[1]}"
@@ -48,6 +55,7 @@ class Proxy:
                 self._pumps[-1].start()
 
     def _pump(self, source: socket.socket, sink: socket.socket) -> None:
+        reader = hiredis.Reader()
         with suppress(OSError):
             while data := source.recv(1 << 16):
                 if source.family == socket.AF_UNIX and self._instead_of_reply:
@@ -55,6 +63,10 @@ class Proxy:
                     break
                 if source.family != socket.AF_UNIX:
                     self.before_request(source, data)
+                    if self._rewrite:
+                        reader.feed(data)
+                        commands = map(self._rewrite, iter(reader.gets, False))
+                        data = b"".join(hiredis.pack_command(tuple(words)) for words in commands)
                 if self._hides_cluster:
                     data = data.replace(b"mode\r\n$7\r\ncluster", b"mode\r\n$10\r\nstandalone")
                 if source not in self._forgotten:

@@ -97,7 +97,7 @@ class Sender:
     def forget(self) -> None:
         """Know as little as a new process again."""
         for rule in self.rules.values():
-            rule.__init__()
+            rule.__init__(rule.least)
 
     @property
     def count(self) -> int:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from echomq.wire.embedded.start_on_demand import EmbeddedSource
-from echomq.wire.in_sync_pipeline import InSyncPipeline
+from echomq.wire.replication import ReplicatedPipeline
 from support.chaos.network import Network
 from support.embedded import IDLE, folder
 from support.replica_scenes import Sender, WatchedRule
@@ -37,12 +37,12 @@ def source(home: Path) -> Iterator[EmbeddedSource]:
 @pytest.fixture
 def new_sender(queue, monkeypatch):
     """Makes a `Sender` for a URL, and closes it after the test. Each has a `call_timeout` by which it is recognized."""
-    senders, init = {}, InSyncPipeline.__init__
+    senders, init = {}, ReplicatedPipeline.__init__
 
     def init_with_own_rule(pipeline, target, options):
         init(pipeline, target, options)
         if sender := senders.get(options.call_timeout):
-            pipeline._rule = sender.rules.setdefault(target.address, WatchedRule())
+            pipeline._rule = sender.rules.setdefault(target.address, WatchedRule(options.replicas or 0))
 
     def make(url, **options):
         call_timeout = 31 + len(senders)
@@ -50,7 +50,7 @@ def new_sender(queue, monkeypatch):
         stack.enter_context(sender.mq)
         return sender
 
-    monkeypatch.setattr(InSyncPipeline, "__init__", init_with_own_rule)
+    monkeypatch.setattr(ReplicatedPipeline, "__init__", init_with_own_rule)
     with ExitStack() as stack:
         yield make
 

@@ -1,4 +1,4 @@
-"""The default rule for replicas, on simulated time. `test_in_sync_faults.py` has such situations on real servers."""
+"""The rule for replicas, on simulated time. `test_in_sync_faults.py` has such situations on real servers."""
 
 from dataclasses import dataclass
 from math import inf
@@ -29,10 +29,10 @@ class Replica:
 class World:
     """A primary, and one process that sends to it. The majority is heard every two seconds, until `split_at`."""
 
-    def __init__(self, *replicas, witnesses=True):
+    def __init__(self, *replicas, witnesses=True, least=0):
         self.now, self.split_at, self.round_trip_s = 1_000.0, inf, ROUND_TRIP_S
         self.replicas, self.has_witnesses = list(replicas), witnesses
-        self.rule, self.checks = InSync(), []
+        self.rule, self.checks = InSync(least), []
 
     def freeze(self, replica):
         replica.silent_at = replica.dead_at = self.now
@@ -117,6 +117,18 @@ class TestReplicasThatKeepUp:
     def test_first_send_waits_for_every_replica(self, witnesses):
         world = World(Replica(), last := Replica(), witnesses=witnesses)
         assert world.is_waited_for(last)
+
+    @pytest.mark.parametrize("others", [[], ["online"], ["new"]])
+    def test_first_send_waits_for_a_replica_that_is_listed_without_an_offset(self, others):
+        world = World(*(Replica(state=state) for state in others), Replica(0.03, "new"), witnesses=False)
+        assert 0.03 < world.send() < 0.1
+        assert world.rule.wanted == len(world.replicas)
+
+    def test_replica_stays_untried_if_another_connection_lists_it_too(self):
+        rule = InSync()
+        for check in (rule.next_check(100), rule.next_check(100)):
+            rule.read(check, AttachedReplicas(new_lags=(0,)), NO_WITNESSES)
+        assert rule.wanted == 1
 
     def test_primary_is_asked_about_its_replicas_once_a_second(self):
         for world in (running(), running(Replica())):
@@ -298,6 +310,34 @@ class TestLeavingOut:
         assert set(world.send_for(59.9)) == {0}
         world.now += 0.1
         assert world.is_waited_for(replica)
+
+
+class TestFloor:
+    def test_replica_above_the_floor_is_waited_for_until_it_is_left_out(self):
+        world = World(Replica(), last := Replica(), least=1)
+        assert world.is_waited_for(last)
+        world.kill(last)
+        assert (len(stalls(world.send_for(30))), world.rule.count) == (1, 1)
+
+    @pytest.mark.parametrize("witnesses", [True, False])
+    def test_replica_within_the_floor_is_never_left_out(self, witnesses):
+        world = running(replica := Replica(0.2), least=1, witnesses=witnesses)
+        assert min(world.send_for(10)) > 0.2
+        world.kill(replica)
+        assert set(world.send_for(30)) == {inf}
+
+    def test_replica_that_joins_is_tried_while_another_is_behind(self):
+        world = running(Replica(0.06), least=1)
+        world.replicas.append(Replica(state="loading"))
+        assert not stalls(world.send_for(5))
+
+    def test_refusal_leaves_only_the_floor(self):
+        world = running(near := Replica(), far := Replica(), least=1)
+        world.split(far)
+        assert world.send() == inf
+        world.rule.record_refusal(world.now)
+        assert world.send() < 0.01
+        assert world.is_waited_for(near)
 
 
 class TestSplits:

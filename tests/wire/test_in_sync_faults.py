@@ -9,7 +9,7 @@ import pytest
 
 from echomq.app.inspect.refused_writes import refusals
 from echomq.errors import ReplicationError
-from echomq.wire import in_sync, in_sync_pipeline
+from echomq.wire import in_sync, replication
 from echomq.wire.server_warnings import acl_advice
 from echomq.wire.url import parse_url
 from support.apps import live_worker
@@ -26,13 +26,13 @@ needs_redis = pytest.mark.skipif(find_binary(Kind.REDIS) is None, reason="no Red
 @pytest.fixture
 def patient(monkeypatch):
     """On a busy machine, hearing from the Sentinels can take longer than a send waits by default."""
-    monkeypatch.setattr(in_sync_pipeline, "LEAST_PATIENCE_S", 40)
+    monkeypatch.setattr(replication, "LEAST_PATIENCE_S", 40)
 
 
 @pytest.fixture
 def hasty(monkeypatch):
     """With `patience=0`, a send fails soon after the time at which a replica would have been left out."""
-    monkeypatch.setattr(in_sync_pipeline, "LEAST_PATIENCE_S", 3.5)
+    monkeypatch.setattr(replication, "LEAST_PATIENCE_S", 3.5)
 
 
 def goes_on_without(send, fault, *, left=0):
@@ -117,7 +117,7 @@ class TestSendsGoOn:
             for sentinel in servers.sentinels[1:]:
                 sentinel.kill9()
             wait_until(lambda: steady() and min(peers_silence_ms(servers.sentinels[0])) > 5_500)
-        monkeypatch.setattr(in_sync_pipeline, "LEAST_PATIENCE_S", 0)
+        monkeypatch.setattr(replication, "LEAST_PATIENCE_S", 0)
         with pytest.raises(ReplicationError, match="the network may be split, as too few Sentinels answer"):
             new_sender(servers.url, patience=0)()
 
@@ -264,18 +264,19 @@ class TestNoJobIsLost:
                 late()
         assert steady.lost_on(replica) == []
 
-    def test_crash_while_the_replica_is_behind(self, network, start_sentinels, new_sender, monkeypatch):
+    @pytest.mark.parametrize(("replicas", "query"), [(1, ""), (2, "?replicas=1")])
+    def test_crash_while_a_replica_is_behind(self, network, start_sentinels, new_sender, monkeypatch, replicas, query):
         monkeypatch.setattr(in_sync, "_LEAVE_OUT_S", 600)  # however busy the machine, the lag counts as brief
-        primary, replica = start_sentinels(sentinels=0).nodes
-        route, send = own_route(network, replica, primary), new_sender(f"valkey://{primary.address}", patience=0)
-        send.send_until_it_counts(1)
+        primary, replica, *others = start_sentinels(replicas=replicas, sentinels=0).nodes
+        route = own_route(network, replica, primary)
+        (send := new_sender(f"valkey://{primary.address}{query}", patience=0)).send_until_it_counts(replicas)
         with send.sending(may_fail=True):
             route.held = ("replication",)
             wait_until(lambda: primary.execute("DBSIZE") > replica.execute("DBSIZE") and calls_of("wait", primary))
             confirmed, waits = len(send.confirmed), calls_of("wait", primary)
             wait_until(lambda: calls_of("wait", primary) > waits or len(send.confirmed) > confirmed + 3)
             primary.kill9()
-        assert send.lost_on(replica) == []
+        assert [job_id for node in (replica, *others) for job_id in send.lost_on(node)] == []
 
     @pytest.mark.deadline(180)
     @pytest.mark.parametrize("on", ["sentinel", "cluster"])

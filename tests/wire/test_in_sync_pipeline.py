@@ -10,7 +10,7 @@ import pytest
 from echomq import EchoMQ, Every, Worker, cron, flow, jobs, mint
 from echomq.errors import DisconnectedError, ReplicationError, ServerError
 from echomq.protocol.verbs.repeat import Registration
-from echomq.wire import aconnect, connect, in_sync, in_sync_pipeline, replication
+from echomq.wire import aconnect, connect, in_sync, replication
 from echomq.wire.replicated_calls import replicated_read
 from echomq.wire.resp import raw
 from support.apps import burst
@@ -39,8 +39,8 @@ def never_leaving_out(monkeypatch):
 @pytest.fixture
 def strict(monkeypatch):
     """A call that a replica doesn't confirm fails at once with `patience=0`."""
-    monkeypatch.setattr(in_sync_pipeline, "LEAST_PATIENCE_S", 0)
-    monkeypatch.setattr(replication, "_WAIT_S", 0.05)
+    monkeypatch.setattr(replication, "LEAST_PATIENCE_S", 0)
+    monkeypatch.setattr(in_sync, "_WAIT_S", 0.05)
 
 
 @pytest.fixture
@@ -264,14 +264,13 @@ def test_nothing_waits_with_replicas_0(three, new_sender, strict):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("query", ["", "?replicas=1"])
-def test_backup_is_not_a_replica(start_sentinels, new_sender, query, caplog):
+def test_backup_is_not_a_replica(start_sentinels, new_sender, query):
     servers = start_sentinels(sentinels=0)
     wait_for_offsets(servers.primary, 1)
     with start_backup(servers.primary):
         (send := new_sender(servers.url + query))()
     assert send.lost_on(servers.nodes[1]) == []
-    assert "replicas=2" not in caplog.text
-    assert query or send.count == 1
+    assert send.count == 1
 
 
 @pytest.mark.slow

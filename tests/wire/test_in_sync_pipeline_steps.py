@@ -1,4 +1,4 @@
-"""The default pipeline, reply by reply, in the orders of events that real servers produce only by chance."""
+"""The pipeline for replicas, reply by reply, in the orders of events that real servers produce only by chance."""
 
 from collections import deque
 from dataclasses import replace
@@ -7,22 +7,23 @@ from types import SimpleNamespace
 import pytest
 
 from echomq import jobs, mint
-from echomq.wire import ConnectorOptions, in_sync_pipeline, replication
+from echomq.wire import ConnectorOptions, outage, replication
 from echomq.wire import pipeline as plain_pipeline
 from echomq.wire.connectors.blocking_connection import AwaitedReply
-from echomq.wire.in_sync_pipeline import InSyncPipeline
 from echomq.wire.pipeline import PendingCall
+from echomq.wire.replication import ReplicatedPipeline
 from echomq.wire.resp import pack, raw
 from echomq.wire.url import parse_url
 
 ONE_REPLICA = "role:master\r\nslave0:ip=a,port=1,state=online,offset=9,lag=0"
+TWO_REPLICAS = f"{ONE_REPLICA}\r\nslave1:ip=b,port=1,state=online,offset=9,lag=0"
 NO_REPLICA = "role:master"
 
 
 @pytest.fixture(autouse=True)
 def clock(monkeypatch):
     clock = SimpleNamespace(now=100.0, monotonic=lambda: clock.now)
-    for module in (in_sync_pipeline, replication, plain_pipeline):
+    for module in (outage, replication, plain_pipeline):
         monkeypatch.setattr(module, "time", clock)
     return clock
 
@@ -30,7 +31,7 @@ def clock(monkeypatch):
 class Connection:
     def __init__(self, cluster_role="", **options):
         target = replace(parse_url("valkey://a"), cluster_role=cluster_role)
-        self.pipeline, self.unsent = InSyncPipeline(target, ConnectorOptions(**options)), deque()
+        self.pipeline, self.unsent = ReplicatedPipeline(target, ConnectorOptions(**options)), deque()
         self.pipeline.listed.is_left_to_router = True
 
     def send(self, *calls):
@@ -84,8 +85,10 @@ def test_held_reply_is_released_when_another_connection_has_ended_the_waiting():
     second.send(enqueue())
     assert second.receive(1, 1, b"ERR this plan has no WAIT", ONE_REPLICA) == ["enqueue"]
     assert not first.pipeline.waits_for_replicas
-    assert first.send() == ["wait", "info"]
-    assert first.receive(b"ERR this plan has no WAIT", ONE_REPLICA) == ["enqueue"]
+    assert first.send() == ["info"]
+    assert first.receive(ONE_REPLICA) == []
+    assert first.send() == ["wait"]
+    assert first.receive(b"ERR this plan has no WAIT") == ["enqueue"]
 
 
 def test_wait_after_a_failed_dummy_write_confirms_nothing():
@@ -186,8 +189,47 @@ def test_call_with_a_short_timeout_of_its_own_fails_without_a_word_of_splits(clo
     connection.unsent.append(PendingCall(call, AwaitedReply(), pack(call), timeout=0.9))
     for replies in ((1, 1, 0), (0, NO_REPLICA)):
         connection.send()
+        assert (1, 450) in [entry.call.args for entry in connection.pipeline.sent]
         clock.now += 0.5
         connection.receive(*replies)
     connection.send()
     ((_, error),) = connection.pipeline.refused
     assert str(error).endswith("only 0 of 1 replica confirmed it, so a failover may lose it")
+
+
+def waits_until_the_end(connection, clock, confirmed, listing):
+    """Send a job, which so many replicas confirm. Return how long that takes, and its error if it fails."""
+    began, verbs, done = clock.now, connection.send(enqueue()), []
+    while verbs and not done:
+        clock.now += 0.5
+        done = connection.receive(*({"wait": confirmed, "info": listing}.get(verb, 1) for verb in verbs))
+        verbs = connection.send()
+    return clock.now - began, str(connection.pipeline.refused.pop()[1]) if connection.pipeline.refused else ""
+
+
+def test_short_patience_does_not_cut_the_wait_for_a_replica_above_the_floor(clock):
+    assert waits_until_the_end(Connection(replicas=1, patience=0), clock, 1, TWO_REPLICAS) == (2.5, "")
+
+
+@pytest.mark.parametrize(("patience", "took_s"), [(0, [1, 1]), (3, [3, 1]), (30, [30, 1])])
+@pytest.mark.parametrize("listing", [TWO_REPLICAS, b"NOPERM"])
+def test_sends_below_the_floor_share_their_patience_but_each_has_a_second(clock, patience, took_s, listing):
+    ends = [waits_until_the_end(Connection(replicas=2, patience=patience), clock, 1, listing) for _ in took_s]
+    assert [seconds for seconds, _ in ends] == took_s
+    assert all(error.endswith("only 1 of 2 replicas confirmed it, so a failover may lose it") for _, error in ends)
+
+
+def test_floor_is_waited_for_without_asking_again_where_info_is_refused(clock):
+    connection = Connection("node", replicas=1)
+    assert connection.send(enqueue()) == ["enqueue", "eval", "wait", "info", "time", "cluster"]
+    assert connection.receive(1, 1, 1, b"NOPERM", 1, b"NOPERM") == ["enqueue"]
+    clock.now += 59
+    assert connection.pipeline.waits_for_replicas
+    assert connection.send(enqueue()) == ["enqueue", "eval", "wait"]
+
+
+def test_server_without_a_backlog_fails_a_send_at_once_only_below_a_floor(clock):
+    listing = f"{ONE_REPLICA}\r\nrepl_backlog_active:0"
+    assert waits_until_the_end(Connection(), clock, 0, listing) == (2.5, "")
+    seconds, error = waits_until_the_end(Connection(replicas=1), clock, 0, listing)
+    assert (seconds, "has no replicas" in error) == (0.5, True)

@@ -6,6 +6,7 @@ from math import inf
 import pytest
 
 from echomq.wire.replica_reports import (
+    NO_WITNESSES,
     AttachedReplicas,
     Witnesses,
     attached_replicas,
@@ -54,6 +55,7 @@ def nodes(*lines):
 
 CLOCK = [b"500", b"500000"]
 MYSELF = "a :1@2 myself,master - 0 0 1 connected 0-99"
+OTHER = "b :1@2 master - 0 500400 2 connected 100"
 
 
 @pytest.mark.parametrize(
@@ -76,7 +78,23 @@ def test_replica_of_a_cluster_is_silent_since_its_unanswered_ping():
 
 
 def test_cluster_without_slots_has_no_majority():
-    assert cluster_witnesses(70, CLOCK, nodes(MYSELF.removesuffix(" 0-99"))).majority_at == -inf
+    text = nodes(MYSELF.removesuffix(" 0-99"), OTHER.removesuffix(" 100"))
+    assert cluster_witnesses(70, CLOCK, text).majority_at == -inf
+
+
+@pytest.mark.parametrize(
+    "reply",
+    [
+        pytest.param(nodes(OTHER, OTHER), id="no node is marked"),
+        pytest.param(nodes(MYSELF, OTHER.replace("500400", "0")), id="no times"),
+        pytest.param(nodes("a :1@2 myself,master", OTHER), id="columns are missing"),
+        pytest.param(nodes(MYSELF, OTHER.replace("500400", "-")), id="no number"),
+        pytest.param(b"", id="empty"),
+        pytest.param([b"OK"], id="no text"),
+    ],
+)
+def test_list_of_nodes_that_shows_nothing_is_like_a_single_address(reply):
+    assert cluster_witnesses(70, CLOCK, reply) == NO_WITNESSES
 
 
 def test_error_in_place_of_the_nodes_rules_out_no_split():

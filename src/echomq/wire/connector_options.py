@@ -76,8 +76,8 @@ class ConnectorOptions:
         call_timeout: Seconds of silence after which a connection with an unanswered call is dropped. Default: the
             URL's, else 5.
         primary_only: Refuse a replica from the start, instead of from the first write.
-        replicas: How many replicas must acknowledge a send or a completion before it returns. Default: the URL's,
-            else all that keep up.
+        replicas: A write waits for all replicas that keep up, and for at least this many. With 0, it waits for none.
+            Default: the URL's.
         replica_patience: Seconds to wait for the replicas once they fall behind. Default: `patience`, else `timeout`.
         max_pending: The number of unanswered calls above which the connector refuses new ones.
         name: Shown by CLIENT LIST after `echomq:`. Default: `python-` and the process id.

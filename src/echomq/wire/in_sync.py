@@ -1,4 +1,4 @@
-"""The default rule for replicas, without I/O: a write waits for every replica that keeps up.
+"""The rule for replicas, without I/O: a write waits for every replica that keeps up, and for at least `replicas=n`.
 
 A replica that has been silent, or over 50 ms behind, for two seconds is left out until it keeps up again, unless the
 Sentinels or the cluster may be split. To a primary, a failed replica looks just like one that takes over on the other
@@ -47,6 +47,8 @@ class Check(Record, frozen=True):
     needs_witnesses: bool
     is_fresh_start: bool
     """Whether the process knows nothing recent, because it is new, was frozen or has not written for a while."""
+    is_steady: bool
+    """Whether a prompt confirmation would change nothing."""
 
 
 class _Streak:
@@ -78,14 +80,31 @@ _TRUST: Final = _Suspicion()
 
 
 class InSync:
-    """What a process knows about the replicas of one primary. All its connections to that primary share it."""
+    """What a process knows about the replicas of one primary. All its connections to that primary share it.
 
-    def __init__(self) -> None:
-        self.count = 0
-        """How many replicas keep up."""
+    | State     | It is so while                   | A write waits for   | It ends                                     |
+    |-----------|----------------------------------|---------------------|---------------------------------------------|
+    | Steady    | No other state applies           | `count`             |                                             |
+    | Untried   | `_is_untried`: a replica is      | `count` + 1, in a   | The trial passes and the replica counts, or |
+    |           | listed, but without an offset    | trial               | it fails and the replica is left out        |
+    | Behind    | `_behind` or `_silent` goes on   | `count`             | All confirm promptly, or after two seconds  |
+    |           |                                  |                     | one is left out                             |
+    | Left out  | `_candidates` exceeds `count`    | `count`, or a trial | A trial passes. They grow rarer with the    |
+    |           |                                  | at `_trial_at`      | time since `_left_out_at`                   |
+    | Suspected | `_suspicion`, which `_suspected` | All that there were | They all confirm, or the witnesses have     |
+    |           | times: a replica has gone silent |                     | heard the majority since                    |
+    | Fresh     | `_trusted_at` is long ago        | `count`             | The check asks the primary and witnesses    |
+    | Refused   | `_refused_until` lies ahead      | `least`             | After a minute                              |
+    """
+
+    def __init__(self, least: int = 0) -> None:
+        self.least = least
+        """The n of `replicas=n`, or 0."""
+        self.count = least
+        """How many replicas keep up, but never fewer than `least`."""
         self.suspected_s = 0.0
         """For how long writes have been waiting for a split to be ruled out."""
-        self._suspicion = _TRUST
+        self._suspicion, self._is_untried = _TRUST, False
         self._responsive = self._candidates = self._least_confirmed = 0
         self._read_at = self._trusted_at = self._left_out_at = self._trial_at = self._refused_until = -inf
         self._silent, self._behind, self._suspected = _Streak(), _Streak(), _Streak()
@@ -93,7 +112,7 @@ class InSync:
     @property
     def wanted(self) -> int:
         """How many replicas must have a write. In a split, that is all of them, since any may have been promoted."""
-        return max(self.count, self._suspicion.replicas)
+        return max(self.count + self._is_untried, self._suspicion.replicas)
 
     @property
     def may_be_split(self) -> bool:
@@ -101,19 +120,23 @@ class InSync:
 
     def idle_until(self) -> float:
         """Return until when writes need no check at all."""
-        if self.wanted:
-            return self._refused_until
+        if self.count or self.wanted:
+            return -inf
         return max(self._refused_until, min(self._read_at + _READ_EVERY_S, self._trial_at if self._candidates else inf))
 
     def next_check(self, now: float) -> Check:
         """Return the check for the writes that are being sent."""
-        count, wanted, is_fresh_start = self.count, self.wanted, now > self._trusted_at + _RECENT_S
-        needs_witnesses = is_fresh_start or self.may_be_split
-        in_trouble = self.may_be_split or self._silent.goes_on(now)
+        count, may_be_split = self.count, self._suspicion is not _TRUST
+        is_fresh_start = now > self._trusted_at + _RECENT_S
+        is_behind = self._behind.goes_on(now)  # which a silent replica is too
+        in_trouble = may_be_split or (is_behind and self._silent.goes_on(now))
         is_trial = self._candidates > count and now >= self._trial_at and not in_trouble
-        replicas, seconds = (count + 1, _TRIAL_S) if is_trial else (wanted, _WAIT_S)
-        reads = in_trouble or is_fresh_start or not replicas or now >= self._read_at + _READ_EVERY_S
-        return Check(now, count, replicas, seconds, is_trial, reads, needs_witnesses, is_fresh_start)
+        replicas, seconds = (count + 1, _TRIAL_S) if is_trial else (self.wanted, _WAIT_S)
+        is_outdated = in_trouble or is_fresh_start or now >= self._read_at + _READ_EVERY_S
+        reads = not replicas or (is_outdated and now >= self._refused_until)
+        needs_witnesses = reads and (is_fresh_start or may_be_split)
+        is_steady = not (reads or is_trial or is_behind)
+        return Check(now, count, replicas, seconds, is_trial, reads, needs_witnesses, is_fresh_start, is_steady)
 
     def read(self, check: Check, attached: AttachedReplicas, witnesses: Witnesses) -> None:
         """Take in what the primary and its witnesses have said. Call this before `record_wait`."""
@@ -124,10 +147,12 @@ class InSync:
             self.count = max(self.count, responsive)
         elif responsive < self._responsive > self.count:  # a slow replica has gone, which no `WAIT` would notice
             self._suspect(now, self._responsive)
-        if candidates > self._candidates:  # only a trial tells a replica that has just connected from one that loads
+        # Only a trial tells a replica that has just connected, or one of Azure's, from one that loads its data.
+        if candidates > self._candidates:
             self._left_out_at = self._trial_at = now
         if check.is_fresh_start:
             self._start_afresh(now, responsive, attached, witnesses)
+        self._is_untried = candidates > self.count and (self._is_untried or candidates > self._candidates)
         if witnesses.majority_at >= self._suspicion.since:
             self._trusted_at = now
             self._end_suspicion()
@@ -148,9 +173,11 @@ class InSync:
 
     def record_wait(self, check: Check, confirmed: int, written_at: float, now: float) -> None:
         """Take in the reply to the check's `WAIT`. The writes before it were answered at `written_at`."""
-        began = max(check.began, now - check.seconds)  # any time beyond that was not spent on the replicas
         # A replica may take as long for the writes as the primary did.
         is_prompt = now - written_at <= _BEHIND_S + written_at - check.began
+        if is_prompt and check.is_steady and confirmed >= check.replicas:
+            return
+        began = max(check.began, now - check.seconds)  # any time beyond that was not spent on the replicas
         if confirmed >= self._suspicion.replicas > 0:
             self._end_suspicion()
         if check.counted == self.count:  # otherwise the reply is about another set of replicas
@@ -164,8 +191,10 @@ class InSync:
             self.suspected_s = self._suspected.extend(began, now)
 
     def record_refusal(self, now: float) -> None:
-        """Stop waiting for a while, because the server forbids or lacks a command that a check needs."""
-        self._refused_until = now + _REFUSED_S
+        """Wait only for `least` for a while, because the server forbids or lacks a command that a check needs."""
+        self._leave_out(0, now)
+        self._end_suspicion()
+        self._refused_until, self._responsive, self._candidates = now + _REFUSED_S, 0, 0
 
     def _on_silence(self, confirmed: int, began: float, now: float) -> None:
         if confirmed < self._least_confirmed or not self._silent.goes_on(now):  # one more replica has fallen silent
@@ -180,7 +209,7 @@ class InSync:
         if is_prompt and not self._silent.goes_on(now):
             self._behind.end()
         elif self._behind.extend(began, now) >= _LEAVE_OUT_S:
-            self._leave_out(max(self.count - 1, 0), now)
+            self._leave_out(self.count - 1, now)
         self._silent.end()
 
     def _end_trial(self, now: float, *, has_passed: bool) -> None:
@@ -188,9 +217,10 @@ class InSync:
             self.count += 1
         else:  # a replica is tried soon after a hiccup, but one that is far away slows only a few writes
             self._trial_at = now + min(now - self._left_out_at, _RECENT_S)
+        self._is_untried &= has_passed and self._candidates > self.count
 
     def _leave_out(self, count: int, now: float) -> None:
-        self.count, self._left_out_at = count, now
+        self.count, self._left_out_at, self._is_untried = max(count, self.least), now, False
         self._silent.end()
         self._behind.end()
 

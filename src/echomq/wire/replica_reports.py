@@ -8,9 +8,14 @@ from math import inf
 from typing import Final
 
 from echomq.protocol.fast_values import Record
-from echomq.wire.resp import Answer
+from echomq.wire.resp import Answer, ErrorReply
 
 _REPLICA: Final = re.compile(r"state=(\w+),offset=(\d+),lag=(\d+)")
+_NODE: Final = re.compile(
+    rb"^(?P<id>\S+) \S+ (?P<flags>\S+) (?P<primary>\S+) (?P<ping>\d+) (?P<pong>\d+) \S+ \S+(?P<slots> \S)?",
+    re.MULTILINE,
+)
+"""A line of `CLUSTER NODES`. `ping` is the time of the unanswered ping or 0, and `pong` that of the last answer."""
 _TOGETHER_S: Final = 5.0
 """The silences of Sentinels that one split has cut off differ by less than this."""
 
@@ -64,15 +69,23 @@ def sentinels_silence_s(silences_s: Sequence[float], quorum: int) -> float:
 
 
 def cluster_witnesses(asked_at: float, clock: Answer, nodes: Answer) -> Witnesses:
-    """Return the witnesses of a primary from its replies to `TIME` and `CLUSTER NODES`."""
+    """Return the witnesses of a primary from its replies to `TIME` and `CLUSTER NODES`.
+
+    A hosted service may make up its list of nodes. If that doesn't mark this node, or has no times, it shows nothing.
+    """
     match clock, nodes:
         case [bytes(seconds), bytes(micros)], bytes(text):
             offset_s = asked_at - int(seconds) - int(micros) / 1e6
-        case _:
+        case (ErrorReply(), _) | (_, ErrorReply()):
             return Witnesses()
-    # The columns are id, address, flags, primary, unanswered ping, last pong, epoch, link, and then the slots.
-    rows = [line.split() for line in text.splitlines()]
-    own_id = next(row[0] for row in rows if b"myself" in row[2])
-    voters_at = sorted(asked_at if row[0] == own_id else offset_s + int(row[5]) / 1_000 for row in rows if row[8:])
-    replicas_at = (offset_s + int(row[4]) / 1_000 if int(row[4]) else asked_at for row in rows if row[3] == own_id)
+        case _:
+            return NO_WITNESSES
+    rows = list(_NODE.finditer(text))
+    own = next((row for row in rows if b"myself" in row["flags"]), None)
+    others = [row for row in rows if row is not own]
+    if own is None or not any(int(row["ping"]) or int(row["pong"]) for row in others):
+        return NO_WITNESSES
+    voters_at = sorted(asked_at if row is own else offset_s + int(row["pong"]) / 1_000 for row in rows if row["slots"])
+    pings = (int(row["ping"]) for row in others if row["primary"] == own["id"])
+    replicas_at = (offset_s + ping / 1_000 if ping else asked_at for ping in pings)
     return Witnesses(voters_at[len(voters_at) // 2] if voters_at else -inf, tuple(replicas_at))

@@ -20,7 +20,7 @@ During this time, a sender can repeat an unconfirmed send without creating the j
 """
 
 REPEATED_BY_WORKERS: Final = frozenset({"complete", "complete_many", "flow_deliver", "enqueue_owed_callback"})
-"""The scripts whose calls, with `replicas=n`, fail if the first `WAIT` does not confirm them.
+"""The scripts whose calls, with `replicas=n`, fail if n replicas don't confirm them within a second.
 
 A worker repeats these calls, and a longer wait would hold up its other calls on the connection.
 """
@@ -74,6 +74,23 @@ REPLICATED: Final = REPEATED_BY_WORKERS | {
     "cron_rename",
     "declared_write",
     "copy_write",
+    # Actions on a whole queue or lane
+    "settings",
+    "resume_queue",
+    "drain",
+    "obliterate",
+    "obliterate_rest",
+    "purge_dead",
+    "purge_own_ids",
+    "purge_results",
+    "lane_drain",
+    "lane_limit",
+    "lane_pause",
+    "lane_pause_for",
+    "lane_reassign",
+    "lane_resume",
+    "lane_set_rate",
+    "lane_weight",
     "complete_and_claim",  # a worker that waits for replicas doesn't use this script, but makes two separate calls
 }
 """The scripts that wait for replicas. Lease and upkeep scripts don't, as their work is redone after a failover."""
@@ -105,6 +122,6 @@ def is_replicated(call: Call[object]) -> bool:
 
 def must_wait(call: Call[object], answer: Answer) -> bool:
     """Return whether this reply to the call is held back for replicas."""
-    if script_name(call) not in CLAIMS:
-        return (is_replicated(call) or call.verb == WRITE_CHECK) and not isinstance(answer, ErrorReply)
-    return has_claimed(answer)
+    if is_replicated(call) or call.verb == WRITE_CHECK:
+        return not isinstance(answer, ErrorReply)
+    return script_name(call) in CLAIMS and has_claimed(answer)

@@ -10,7 +10,7 @@ from echomq import EchoMQ, chord, jobs
 from echomq.cli.commands import audit as audit_command
 from echomq.identity.id_format import unix_ms
 from echomq.protocol.verbs import audit_strays, lanes
-from echomq.wire import replication
+from echomq.wire import in_sync
 from support.apps import burst
 from support.invariants import snapshot
 
@@ -162,7 +162,7 @@ def test_scheduled_job_without_a_known_due_time_stays_stray_until_it_is_cancelle
 
 
 def test_requeue_fails_if_no_replica_confirms_it(run_cli, shop, server, monkeypatch):
-    monkeypatch.setattr(replication, "_WAIT_S", 0.05)
+    monkeypatch.setattr(in_sync, "_WAIT_S", 0.05)
     shop.put()
     shop.raw.execute("DEL", shop.keys.pending)
     result = run_cli("audit", shop.queue, "--requeue", "--yes", "--url", f"{server.url}?replicas=1")

@@ -11,7 +11,7 @@ import pytest
 
 from echomq.app.inspect import refused_writes
 from echomq.protocol.verbs import workers
-from echomq.wire import connect, replication
+from echomq.wire import connect, in_sync, replication
 from support.servers import wait_until
 
 
@@ -121,9 +121,10 @@ def test_health_exits_with_1_while_a_replica_of_the_url_is_missing(run_cli, sent
     with connect(sentinels.url, lease_node=False) as conn:
         about = {"host": socket.gethostname(), "pid": os.getpid(), "in_hand": 0, "started_ms": 1}
         conn.run(workers.beat(queue, "worker", json.dumps(about)))
-    monkeypatch.setattr(replication, "_WAIT_S", 30)
+    monkeypatch.setattr(in_sync, "_WAIT_S", 30)
     assert health(present).code == 0
-    monkeypatch.setattr(replication, "_WAIT_S", 0.05)
+    monkeypatch.setattr(in_sync, "_WAIT_S", 0.05)
+    monkeypatch.setattr(replication, "_FLOOR_S", 0)
     before = set(sentinels.primary.execute("KEYS", "*"))
     sentinels.primary.execute("CONFIG", "RESETSTAT")
     result = health(present + 1)
@@ -135,7 +136,7 @@ def test_health_exits_with_1_while_a_replica_of_the_url_is_missing(run_cli, sent
 def test_primaries_of_a_cluster_are_checked_at_the_same_time(run_cli, cluster, monkeypatch):
     together, check = threading.Barrier(3, timeout=40), refused_writes._refusals_of_primary
     monkeypatch.setattr(refused_writes, "_refusals_of_primary", lambda *args: (together.wait(), check(*args))[1])
-    monkeypatch.setattr(replication, "_WAIT_S", 0.05)
+    monkeypatch.setattr(in_sync, "_WAIT_S", 0.05)
     addresses = {cluster.queue_on(node): node.address for node in cluster.primaries}
     with connect(cluster.url) as conn:
         conn.run_many(workers.beat(queue, "worker", "{}") for queue in addresses)

@@ -121,7 +121,8 @@ class ServerNemesis(Nemesis):
     ) -> None:
         super().__init__(seed, journal, over)
         # By default, a replica that is behind for two seconds is left out, and nothing is promised about promoting it.
-        self._lags_s = (0.2, 0.7, 1.5) if may_leave_out and len(servers.nodes) > 1 else (0.2, 1.5, 6)
+        self._may_leave_out = may_leave_out and len(servers.nodes) > 1
+        self._lags_s = (0.2, 0.7, 1.5) if self._may_leave_out else (0.2, 1.5, 6)
         self._servers, self._routes = servers, network.routes
         self.faults = [self.kill_primary, self.freeze_primary, self.flush_scripts]
         self.faults += [self.cut_off, self.lose_replies, self.delay]
@@ -204,6 +205,8 @@ class ServerNemesis(Nemesis):
         self._routes[victim.port].delay_s = self._dice.choice([0.02, 0.2, 0.8])
         self._lasts(victim, 2, 6)
         self._routes[victim.port].delay_s = 0
+        if self._may_leave_out:  # the replica was slow, and a process may try it again only after five seconds
+            self._lasts(victim, 5.5)
 
     def planned_failover(self) -> None:
         assert isinstance(self._servers, ClusterServers | SentinelServers)

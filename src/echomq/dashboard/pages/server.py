@@ -110,7 +110,7 @@ def _facts(visit: Visit, info: dict[str, str]) -> Iterator[tuple[str, object, st
     yield "Memory", html("{:,.1f} MB{}", used / 2**20, limit), "Every job and result is held in memory"
     yield (
         "When memory is full",
-        info.get("maxmemory_policy"),
+        info.get("maxmemory_policy") or None,
         "With noeviction, writes are refused and no jobs are evicted",
     )
     kept = {"1": "append-only file", "0": page_parts.dot("late", "no append-only file")}.get(

@@ -102,6 +102,12 @@ def _set(queue: str, verb: str, **fields: int | None) -> Call[None]:
     return Call(verb, (keys(queue).meta,), tuple(args), as_done, _SETTINGS, subject=queue)
 
 
+def at_once(changes: Sequence[Call[None]]) -> Call[None]:
+    """Join calls that change the settings of one queue."""
+    args = tuple(arg for change in changes for arg in change.args)
+    return Call("change settings", changes[0].keys, args, as_done, _SETTINGS, subject=changes[0].subject)
+
+
 def pause_queue(queue: str) -> Call[None]:
     """Stop all claims until `resume_queue`. Enqueues and active jobs continue."""
     return _set(queue, "pause queue", paused=1)
@@ -167,7 +173,7 @@ class RetentionStep(NamedTuple):
     after: str
     """The value of `after` for the next step, or "" at the end of the dead jobs."""
     trimmed: int
-    """How many entries were removed from the list of completed jobs."""
+    """How many entries were removed from the list of completed jobs, and how many lanes' lists of starts."""
     has_spared: bool
     """Whether `spares_owed` may have kept jobs beyond a limit."""
     chosen: Sequence[Arg]

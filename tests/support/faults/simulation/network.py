@@ -33,7 +33,7 @@ _LATENCY_AFTER_FAILOVER_S = 0.02
 _SEEDED_LATENCIES_S = (0.0001, 0.0005, 0.002, 0.008)
 _READONLY = b"-READONLY You can't write against a read only replica.\r\n"
 _LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"
-_HAS_REPLICA = b"connected_slaves:1\r\nrepl_backlog_active:1"
+_HAS_REPLICA = b"role:master\r\nslave0:ip=a,port=1,state=online,offset=9,lag=0\r\nrepl_backlog_active:1"
 
 
 class Link:
@@ -48,6 +48,7 @@ class Link:
         self.on_client_close: Callable[[], None] = self.close
         self.is_blocked = False
         self.is_ahead_of_replica = False
+        self.waits_until_us = 0
         self._network = network
         self._reader = hiredis.Reader()
 
@@ -162,9 +163,7 @@ class Network:
         self.server.finish_step()
 
     def _execute(self, link: Link, batch: list[Words]) -> None:
-        if batch and (reply := self._reply_about_replica(link, batch[-1])):
-            *batch, _ = batch
-            call_later(reply[0], lambda: link.connection and link.reply(reply[1]))
+        batch = [words for words in batch if not self._imitates_replica(link, words)]
         self.server.execute(link.connection, batch)
         for words in batch:
             if words[0] == b"BLPOP":
@@ -173,13 +172,17 @@ class Network:
                 for at_ms in range(end_ms, end_ms + 3):
                     scheduler.call_at(at_ms * 1_000, self._check_timeout, link)
 
-    def _reply_about_replica(self, link: Link, words: Words) -> tuple[float, bytes] | None:
-        """Return the delay and the imitated reply for a command about replicas, which is always a write's last."""
+    def _imitates_replica(self, link: Link, words: Words) -> bool:
+        """Answer a command about replicas, and return whether it is one. Such commands always end a write."""
         if words[0] == b"WAIT":
-            return (int(words[2]) / 1_000, b":0\r\n") if link.is_ahead_of_replica else (0, b":1\r\n")
-        if words == [b"INFO", b"replication"] and self._request.replicas:
-            return 0, b"$%d\r\n%b\r\n" % (len(_HAS_REPLICA), _HAS_REPLICA)
-        return None
+            link.waits_until_us = scheduler.now_us + int(words[2]) * 1_000 * link.is_ahead_of_replica
+            reply = b":0\r\n" if link.is_ahead_of_replica else b":1\r\n"
+        elif words == [b"INFO", b"replication"] and self._request.replicas:
+            reply = b"$%d\r\n%b\r\n" % (len(_HAS_REPLICA), _HAS_REPLICA)
+        else:
+            return False
+        scheduler.call_at(max(link.waits_until_us, scheduler.now_us), lambda: link.connection and link.reply(reply))
+        return True
 
     def _check_timeout(self, link: Link) -> None:
         if link.is_blocked:
@@ -200,7 +203,7 @@ class Network:
                 if has_written := before != count_changes(client):
                     replica.miss(command)
                 # On a cluster, each primary would get its own `WAIT`, after a dummy write.
-                link.is_ahead_of_replica |= has_written or batch[-1][0] == b"WAIT"
+                link.is_ahead_of_replica |= has_written or any(each[0] == b"WAIT" for each in batch)
         self.server.finish_step()
         if replica.has_missed_enough:
             call_later(1.5 * link.latency_s, self._fail_over, None)

@@ -36,7 +36,8 @@ def change_settings(queue: str, changes: Mapping[str, int | None]) -> Plan[None]
         calls.append(
             admin.set_retention(queue, dead_max=new.keep_dead, dead_age_ms=new.keep_dead_for_ms, default=default)
         )
-    yield from calls
+    if calls:  # they share a script, so one call makes all the changes, and waits for replicas once
+        yield admin.at_once(calls)
 
 
 def dead_to_delete(queue: str, seen: QueueView, new: QueueSettings, scan: int = sys.maxsize) -> Plan[int]:
