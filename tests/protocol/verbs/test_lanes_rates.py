@@ -11,7 +11,7 @@ import pytest
 
 from echomq.protocol.lane_rules import rule_of
 from echomq.protocol.replies import Claimed
-from echomq.protocol.verbs import admission, jobs, lanes
+from echomq.protocol.verbs import admin, admission, jobs, lanes
 from support.call_runner import Runner, Scene
 from support.frozen_clock import FrozenClock
 from support.invariants import check_queue_invariants
@@ -191,6 +191,7 @@ def test_claims_under_random_lane_limits_and_rates_match_a_reference_model(
             assert check_queue_invariants(runner.client, queue) == []
     assert run.claims > 20
     run.finish()
+    run.scene.run(admin.retain(queue))
     base = run.scene.keys.base
     left = {key.decode().removeprefix(base) for key in runner.execute("KEYS", base + "*")}
-    assert left <= {"metrics:completed", "metrics:failing", "wake", "turn"}
+    assert left <= {"metrics:completed", "metrics:failing", "wake", "turn", "withdrawn:scan"}

@@ -62,6 +62,7 @@ for _, group in ipairs(best_effort('ZRANGE', base .. 'lanes:starts', 0, -1) or {
   local starts = best_effort('LRANGE', key, 0, -1) or {}
   for _, start in ipairs(starts) do redis.call('RPUSH', key, string.format('%.0f', (tonumber(start) or 0) - span)) end
   if starts[1] then redis.call('LTRIM', key, #starts, -1) end
+  redis.call('ZINCRBY', base .. 'lanes:starts', '-' .. ARGV[1], group)
 end
 
 for i = 2, #ARGV do

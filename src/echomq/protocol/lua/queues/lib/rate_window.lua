@@ -10,10 +10,10 @@ local function read_window()
   if spent then
     spent, ends = string.match(spent, '^%d+$'), redis.call('PEXPIRETIME', base .. 'limiter')
   else
-    local copy = redis.call('HMGET', base .. 'meta', 'window', 'period_ms')
-    spent, ends = string.match(copy[1] or '', '^(%d+) (%d+)$')
+    spent, ends = string.match(redis.call('HGET', base .. 'meta', 'window') or '', '^(%d+) (%d+)$')
+    local period = ends and tonumber(redis.call('HGET', base .. 'meta', 'period_ms') or nil)
     -- Another client may have shortened the period, and knows nothing of the copy.
-    if not (ends and tonumber(ends) <= now + (tonumber(copy[2] or nil) or 0)) then return 0, false end
+    if not (period and tonumber(ends) <= now + period) then return 0, false end
   end
   if not spent or tonumber(ends) < now then return 0, false end
   return tonumber(spent), tonumber(ends)
